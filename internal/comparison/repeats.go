@@ -13,7 +13,7 @@ import (
 // or two clients that keep failing can look like a crowd. Their symptoms are left to package judge,
 // unless [isOwnControl].
 
-// maxAffectedAddresses limits TrafficState.addresses.
+// maxAffectedAddresses limits TrafficState.addresses, for failures and again for the other symptoms.
 const maxAffectedAddresses = 16
 
 // isOneOfMany reports whether a call's client must not decide for the others. A service's only
@@ -39,7 +39,7 @@ func (r Recorder) repeatsForAddress(t *statev1.TrafficState, call Call) bool {
 	}
 	at := slices.IndexFunc(t.Addresses, func(a *statev1.AddressSymptom) bool { return a.Source == source && a.Symptom == symptom })
 	if at < 0 {
-		t.Addresses = append(t.Addresses[:min(len(t.Addresses), maxAffectedAddresses-1)], &statev1.AddressSymptom{Source: source, Symptom: symptom, Count: 1})
+		t.Addresses = admitAddress(t.Addresses, &statev1.AddressSymptom{Source: source, Symptom: symptom, Count: 1})
 		return false
 	}
 	own := t.Addresses[at]
@@ -47,6 +47,23 @@ func (r Recorder) repeatsForAddress(t *statev1.TrafficState, call Call) bool {
 	slices.SortStableFunc(t.Addresses, func(a, b *statev1.AddressSymptom) int { return cmp.Compare(b.Count, a.Count) })
 	worst := slices.IndexFunc(t.Addresses, func(a *statev1.AddressSymptom) bool { return a.Symptom == symptom })
 	return t.Addresses[worst] == own
+}
+
+// admitAddress replaces the least affected address if there are too many. Failures have places of their
+// own, or a service's usual 404s would displace a small customer that has only begun to fail.
+func admitAddress(addresses []*statev1.AddressSymptom, added *statev1.AddressSymptom) []*statev1.AddressSymptom {
+	const failure = uint32(classify.Failure)
+	alike, last := 0, 0
+	for i, a := range addresses {
+		if (a.Symptom == failure) == (added.Symptom == failure) {
+			alike++
+			last = i
+		}
+	}
+	if alike >= maxAffectedAddresses {
+		addresses = slices.Delete(addresses, last, last+1)
+	}
+	return append(addresses, added)
 }
 
 // isOwnControl counts a request of an address that has had a failure. It reports whether stable has

@@ -49,8 +49,12 @@ func usualP99(route, service *statev1.TrafficState) time.Duration {
 	return histogram(service.StableLatency).quantile(0.99)
 }
 
-// waitedUnusually reports whether an abandoned call counts as a failure.
+// waitedUnusually reports whether an abandoned call counts as a failure. None does during the cold start,
+// when a slow canary makes its callers hedge or leave.
 func (r Recorder) waitedUnusually(call Call) bool {
+	if !r.Warm {
+		return false
+	}
 	p99 := usualP99(r.route(call), r.All)
 	return p99 > 0 && call.Latency > max(time.Duration(waitFactor*float64(p99)), p99+waitFloor)
 }

@@ -172,7 +172,9 @@ func (f Finding) MayBeLongPoll() bool {
 
 // Continues reports whether another failure is expected. A test can move a retry for as long.
 func (f Finding) Continues(now time.Time) bool {
-	if _, shared := f.Shared(now); shared && f.endedOnOld {
+	_, shared := f.Shared(now)
+	wasShared := f.overall.OldFailed >= f.overall.Failed // the old version's later successes lower its rate
+	if f.endedOnOld && (shared || wasShared) {
 		return false
 	}
 	quiet := now.Sub(f.Latest)

@@ -2,11 +2,13 @@ package verdict
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // The compare gate's plugin decides whether the canary is worse than stable. These rules cover
@@ -117,11 +119,16 @@ func (in *Input) RetriesFullShare() bool {
 }
 
 // stableStruggles reports whether stable is worse in this step than it was before, or close to a
-// limit that the user has set.
+// limit that applies to a route or that the user has set.
 func (in *Input) stableStruggles() bool {
 	p, now, before := in.Plan, in.Traffic.Step.Stable, in.Traffic.EarlierStable
-	failsMore := tally.Rates{Canary: tally.Unanswered(now), Stable: tally.Unanswered(before)}.Worse(0, passZ)
-	nearErrorLimit := !p.noErrorLimit && tally.Failures(now).Value() > p.ErrorLimit()/2
+	// Abandoned calls get a margin, because long polls make their rate vary.
+	hangsMore := tally.Rates{Canary: tally.Unanswered(now), Stable: tally.Unanswered(before)}.Worse(comparison.FailureLimit, passZ)
+	failsMore := hangsMore || tally.Rates{Canary: tally.Failures(now), Stable: tally.Failures(before)}.Worse(0, passZ)
+	routeFails := slices.ContainsFunc(in.Traffic.Routes, func(r *statev1.RouteCounts) bool {
+		return tally.Rate{Bad: r.GetTotal().GetStableErrors(), Total: r.GetTotal().GetStableRequests()}.Value() > p.ErrorLimit()/2
+	})
+	nearErrorLimit := routeFails || !p.noErrorLimit && tally.Failures(now).Value() > p.ErrorLimit()/2
 	slower := tally.Latency(now, 50) > 2*tally.Latency(before, 50) || comparison.InTail(tally.Latency(now, 99.5), tally.Latency(before, 99))
 	limit := units.Millis(uint64(p.Spec.GetMaxLatencyMs()))
 	nearLatencyLimit := limit > 0 && tally.Latency(now, p.percentile()) > limit/2

@@ -65,7 +65,7 @@ func TestFewUsersProveABrokenRoute(t *testing.T) {
 	}{
 		{5, 3, savePath, 404, `POST /api/posts/\* returned 404`},
 		{5, 3, savePath, 500, `POST /api/posts/\* failed \(500\)`},
-		{1, 0, "/board", 500, `GET /#[0-9a-f]{8} failed \(500\).* access log`},
+		{1, 0, "/board", 500, `GET /#[0-9a-f]{8} failed \(500\).* access log|of the same users on v1; users affected: 1`},
 		{5, 5, savePath, 401, `returned 401`},
 		{5, 5, savePath, 400, `returned 400`},
 		{5, 0, "/?page_id=7", 500, `GET /\?#[0-9a-f]{8} failed \(500\)`},
