@@ -37,8 +37,8 @@ const (
 	p90Growth = 1.3
 )
 
-// InTail reports whether a response is far slower than a p99.
-func InTail(latency, p99 time.Duration) bool { return latency > max(tailFactor*p99, p99+tailFloor) }
+// inTail reports whether a response is far slower than a p99.
+func inTail(latency, p99 time.Duration) bool { return latency > max(tailFactor*p99, p99+tailFloor) }
 
 // usualP99 returns stable's p99 for a route, which may be nil, or else for the service. It is 0 if nothing is
 // usual, because stable hardly serves the route. It may be new, or a long poll without news.
@@ -67,7 +67,7 @@ func (r Recorder) addToSlowest(call Call, route, service *statev1.TrafficState) 
 	if !timed || p99 == 0 || mayBeLongPoll {
 		return
 	}
-	if InTail(call.Latency, p99) {
+	if inTail(call.Latency, p99) {
 		call.Symptom = classify.Slow
 	}
 	if r.acceptsPage(call) {

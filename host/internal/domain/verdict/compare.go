@@ -124,12 +124,12 @@ func (in *Input) stableStruggles() bool {
 	p, now, before := in.Plan, in.Traffic.Step.Stable, in.Traffic.EarlierStable
 	// Abandoned calls get a margin, because long polls make their rate vary.
 	hangsMore := tally.Rates{Canary: tally.Unanswered(now), Stable: tally.Unanswered(before)}.Worse(comparison.FailureLimit, passZ)
-	failsMore := hangsMore || tally.Rates{Canary: tally.Failures(now), Stable: tally.Failures(before)}.Worse(0, passZ)
+	failsMore := hangsMore || tally.Rates{Canary: tally.Failures(now), Stable: tally.Failures(before)}.Worse(minUsualRate, passZ)
 	routeFails := slices.ContainsFunc(in.Traffic.Routes, func(r *statev1.RouteCounts) bool {
 		return tally.Rate{Bad: r.GetTotal().GetStableErrors(), Total: r.GetTotal().GetStableRequests()}.Value() > p.ErrorLimit()/2
 	})
 	nearErrorLimit := routeFails || !p.noErrorLimit && tally.Failures(now).Value() > p.ErrorLimit()/2
-	slower := tally.Latency(now, 50) > 2*tally.Latency(before, 50) || comparison.InTail(tally.Latency(now, 99.5), tally.Latency(before, 99))
+	slower := tally.Latency(now, 50) > 2*tally.Latency(before, 50)
 	limit := units.Millis(uint64(p.Spec.GetMaxLatencyMs()))
 	nearLatencyLimit := limit > 0 && tally.Latency(now, p.percentile()) > limit/2
 	nearLimit := nearErrorLimit || nearLatencyLimit

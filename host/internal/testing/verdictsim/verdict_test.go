@@ -115,15 +115,17 @@ func TestOrdinaryWaitingIsQuietAndEstimated(t *testing.T) {
 func TestWithoutTraffic(t *testing.T) {
 	scenario{}.run(t, func(t *testing.T, s *simulation) {
 		time.Sleep(15 * time.Minute)
-		if status := s.expect(0, holding, "no caller reports requests.*no_traffic"); status.Alarm == "" || status.StepPercent != 50 {
-			t.Errorf("want an alarm at 50%%, got %v", status)
+		if status := s.expect(0, holding, "no caller reports requests.*no_traffic"); status.Alarm == "" || status.StepPercent != 5 {
+			t.Errorf("want an alarm at 5%%, got %v", status)
 		}
 		s.expect(time.Hour, promoted, "no worse than v1")
 	})
 	scenario{}.run(t, func(t *testing.T, s *simulation) {
-		time.Sleep(2 * time.Minute)
-		_, err := s.rollouts.Control(t.Context(), "test", &donav1.ControlRolloutRequest{Service: web, Action: donav1.ControlRolloutRequest_ACTION_PROMOTE_STEP})
-		must(t, err)
+		for range 3 { // no step before the last advances without a request
+			time.Sleep(time.Minute)
+			_, err := s.rollouts.Control(t.Context(), "test", &donav1.ControlRolloutRequest{Service: web, Action: donav1.ControlRolloutRequest_ACTION_PROMOTE_STEP})
+			must(t, err)
+		}
 		time.Sleep(time.Minute)
 		s.expect(0, promoted, "too little evidence.*unverified")
 	})
