@@ -51,7 +51,8 @@ var varying = []struct {
 	{regexp.MustCompile(`\b\d+ left it\b`), "N left it"},
 	{regexp.MustCompile(`\b\d+ [A-Z][a-z]{2} \d{4} TIME`), "TIME"},
 	{regexp.MustCompile(`\b(0 of|affected:) \d+`), "$1 N"},
-	{regexp.MustCompile(`\b(ready \S+ file) \d+`), "$1 PID"},
+	// On a busy machine, a plugin can miss the deadline of its start, and is started again.
+	{regexp.MustCompile(`\b(ready \S+ file) \d+ \d+ \d+`), "$1 PID STARTS EXITS"},
 }
 
 // A Transcript has the commands of a page, and the output that it promises.
