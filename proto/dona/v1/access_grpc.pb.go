@@ -51,7 +51,7 @@ type AccessClient interface {
 	// Audit: none.
 	ListApiTokens(ctx context.Context, in *ListApiTokensRequest, opts ...grpc.CallOption) (*ListApiTokensReply, error)
 	// Revokes an API token. Within about 2 s, every host that can reach the store rejects
-	// it and closes its streams.
+	// it and closes its streams. The bootstrap tokens that it created become invalid.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: id is malformed.
@@ -145,7 +145,7 @@ type AccessServer interface {
 	// Audit: none.
 	ListApiTokens(context.Context, *ListApiTokensRequest) (*ListApiTokensReply, error)
 	// Revokes an API token. Within about 2 s, every host that can reach the store rejects
-	// it and closes its streams.
+	// it and closes its streams. The bootstrap tokens that it created become invalid.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: id is malformed.

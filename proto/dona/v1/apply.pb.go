@@ -30,6 +30,7 @@ type ApplyRequest struct {
 	Supersede         bool                   `protobuf:"varint,5,opt,name=supersede,proto3" json:"supersede,omitempty"`                                                                                                                   // replace an active rollout of another variant
 	Retry             bool                   `protobuf:"varint,6,opt,name=retry,proto3" json:"retry,omitempty"`                                                                                                                           // start a variant again after an abort, or after its quarantine was lifted
 	Enable            []string               `protobuf:"bytes,7,rep,name=enable,proto3" json:"enable,omitempty"`                                                                                                                          // "SERVICE/FLAG" of each disabled flag that the files may enable or prune
+	Force             bool                   `protobuf:"varint,8,opt,name=force,proto3" json:"force,omitempty"`                                                                                                                           // change regions even if that cuts off or releases callers, and let prune remove a residency or sharing rule
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -113,10 +114,17 @@ func (x *ApplyRequest) GetEnable() []string {
 	return nil
 }
 
+func (x *ApplyRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
 type ServiceFile struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`                                                                                                                  // used in problems
-	Content       string                 `protobuf:"bytes,2,opt,name=content,proto3" json:"content,omitempty"`                                                                                                            // YAML or JSON; one document per service
+	Content       string                 `protobuf:"bytes,2,opt,name=content,proto3" json:"content,omitempty"`                                                                                                            // YAML or JSON; one document per service, and one for the regions
 	ResolvedRules map[string]string      `protobuf:"bytes,3,rep,name=resolved_rules,json=resolvedRules,proto3" json:"resolved_rules,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // each rule that uses in_file, as written, and the same rule with the values of its files
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -177,6 +185,8 @@ type ApplyReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Services      []*ServiceChanges      `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"`
 	Problems      []*FileProblem         `protobuf:"bytes,2,rep,name=problems,proto3" json:"problems,omitempty"`
+	Regions       *ServiceChanges        `protobuf:"bytes,3,opt,name=regions,proto3" json:"regions,omitempty"`                               // only changes and warnings are set; absent if no file has regions
+	RegionEffect  *RegionChange          `protobuf:"bytes,4,opt,name=region_effect,json=regionEffect,proto3" json:"region_effect,omitempty"` // of all changes to the regions together; absent if there are none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -221,6 +231,20 @@ func (x *ApplyReply) GetServices() []*ServiceChanges {
 func (x *ApplyReply) GetProblems() []*FileProblem {
 	if x != nil {
 		return x.Problems
+	}
+	return nil
+}
+
+func (x *ApplyReply) GetRegions() *ServiceChanges {
+	if x != nil {
+		return x.Regions
+	}
+	return nil
+}
+
+func (x *ApplyReply) GetRegionEffect() *RegionChange {
+	if x != nil {
+		return x.RegionEffect
 	}
 	return nil
 }
@@ -585,7 +609,7 @@ var File_dona_v1_apply_proto protoreflect.FileDescriptor
 
 const file_dona_v1_apply_proto_rawDesc = "" +
 	"\n" +
-	"\x13dona/v1/apply.proto\x12\adona.v1\"\xd7\x02\n" +
+	"\x13dona/v1/apply.proto\x12\adona.v1\x1a\x15dona/v1/regions.proto\"\xed\x02\n" +
 	"\fApplyRequest\x12*\n" +
 	"\x05files\x18\x01 \x03(\v2\x14.dona.v1.ServiceFileR\x05files\x12\x14\n" +
 	"\x05prune\x18\x02 \x01(\bR\x05prune\x12\x16\n" +
@@ -593,7 +617,8 @@ const file_dona_v1_apply_proto_rawDesc = "" +
 	"\x12expected_revisions\x18\x04 \x03(\v2,.dona.v1.ApplyRequest.ExpectedRevisionsEntryR\x11expectedRevisions\x12\x1c\n" +
 	"\tsupersede\x18\x05 \x01(\bR\tsupersede\x12\x14\n" +
 	"\x05retry\x18\x06 \x01(\bR\x05retry\x12\x16\n" +
-	"\x06enable\x18\a \x03(\tR\x06enable\x1aD\n" +
+	"\x06enable\x18\a \x03(\tR\x06enable\x12\x14\n" +
+	"\x05force\x18\b \x01(\bR\x05force\x1aD\n" +
 	"\x16ExpectedRevisionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcd\x01\n" +
@@ -603,11 +628,13 @@ const file_dona_v1_apply_proto_rawDesc = "" +
 	"\x0eresolved_rules\x18\x03 \x03(\v2'.dona.v1.ServiceFile.ResolvedRulesEntryR\rresolvedRules\x1a@\n" +
 	"\x12ResolvedRulesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"s\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe2\x01\n" +
 	"\n" +
 	"ApplyReply\x123\n" +
 	"\bservices\x18\x01 \x03(\v2\x17.dona.v1.ServiceChangesR\bservices\x120\n" +
-	"\bproblems\x18\x02 \x03(\v2\x14.dona.v1.FileProblemR\bproblems\"\x7f\n" +
+	"\bproblems\x18\x02 \x03(\v2\x14.dona.v1.FileProblemR\bproblems\x121\n" +
+	"\aregions\x18\x03 \x01(\v2\x17.dona.v1.ServiceChangesR\aregions\x12:\n" +
+	"\rregion_effect\x18\x04 \x01(\v2\x15.dona.v1.RegionChangeR\fregionEffect\"\x7f\n" +
 	"\vFileProblem\x12\x12\n" +
 	"\x04file\x18\x01 \x01(\tR\x04file\x12\x12\n" +
 	"\x04line\x18\x02 \x01(\rR\x04line\x12\x16\n" +
@@ -667,25 +694,28 @@ var file_dona_v1_apply_proto_goTypes = []any{
 	(*ExportReply)(nil),    // 7: dona.v1.ExportReply
 	nil,                    // 8: dona.v1.ApplyRequest.ExpectedRevisionsEntry
 	nil,                    // 9: dona.v1.ServiceFile.ResolvedRulesEntry
+	(*RegionChange)(nil),   // 10: dona.v1.RegionChange
 }
 var file_dona_v1_apply_proto_depIdxs = []int32{
-	1, // 0: dona.v1.ApplyRequest.files:type_name -> dona.v1.ServiceFile
-	8, // 1: dona.v1.ApplyRequest.expected_revisions:type_name -> dona.v1.ApplyRequest.ExpectedRevisionsEntry
-	9, // 2: dona.v1.ServiceFile.resolved_rules:type_name -> dona.v1.ServiceFile.ResolvedRulesEntry
-	4, // 3: dona.v1.ApplyReply.services:type_name -> dona.v1.ServiceChanges
-	3, // 4: dona.v1.ApplyReply.problems:type_name -> dona.v1.FileProblem
-	5, // 5: dona.v1.ServiceChanges.changes:type_name -> dona.v1.SettingChange
-	0, // 6: dona.v1.Declarative.Apply:input_type -> dona.v1.ApplyRequest
-	0, // 7: dona.v1.Declarative.Diff:input_type -> dona.v1.ApplyRequest
-	6, // 8: dona.v1.Declarative.Export:input_type -> dona.v1.ExportRequest
-	2, // 9: dona.v1.Declarative.Apply:output_type -> dona.v1.ApplyReply
-	2, // 10: dona.v1.Declarative.Diff:output_type -> dona.v1.ApplyReply
-	7, // 11: dona.v1.Declarative.Export:output_type -> dona.v1.ExportReply
-	9, // [9:12] is the sub-list for method output_type
-	6, // [6:9] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	1,  // 0: dona.v1.ApplyRequest.files:type_name -> dona.v1.ServiceFile
+	8,  // 1: dona.v1.ApplyRequest.expected_revisions:type_name -> dona.v1.ApplyRequest.ExpectedRevisionsEntry
+	9,  // 2: dona.v1.ServiceFile.resolved_rules:type_name -> dona.v1.ServiceFile.ResolvedRulesEntry
+	4,  // 3: dona.v1.ApplyReply.services:type_name -> dona.v1.ServiceChanges
+	3,  // 4: dona.v1.ApplyReply.problems:type_name -> dona.v1.FileProblem
+	4,  // 5: dona.v1.ApplyReply.regions:type_name -> dona.v1.ServiceChanges
+	10, // 6: dona.v1.ApplyReply.region_effect:type_name -> dona.v1.RegionChange
+	5,  // 7: dona.v1.ServiceChanges.changes:type_name -> dona.v1.SettingChange
+	0,  // 8: dona.v1.Declarative.Apply:input_type -> dona.v1.ApplyRequest
+	0,  // 9: dona.v1.Declarative.Diff:input_type -> dona.v1.ApplyRequest
+	6,  // 10: dona.v1.Declarative.Export:input_type -> dona.v1.ExportRequest
+	2,  // 11: dona.v1.Declarative.Apply:output_type -> dona.v1.ApplyReply
+	2,  // 12: dona.v1.Declarative.Diff:output_type -> dona.v1.ApplyReply
+	7,  // 13: dona.v1.Declarative.Export:output_type -> dona.v1.ExportReply
+	11, // [11:14] is the sub-list for method output_type
+	8,  // [8:11] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_apply_proto_init() }
@@ -693,6 +723,7 @@ func file_dona_v1_apply_proto_init() {
 	if File_dona_v1_apply_proto != nil {
 		return
 	}
+	file_dona_v1_regions_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

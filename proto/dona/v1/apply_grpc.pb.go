@@ -28,12 +28,13 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Configures services from YAML files.
+// Configures services and regions from YAML files.
 type DeclarativeClient interface {
 	// Validates all files and then applies each service in one transaction. Invalid or
 	// denied settings are returned as problems. If validation finds any, nothing changes.
 	// A service that changes concurrently can still fail; the response then lists the
-	// services that were applied before it.
+	// services that were applied before it. The regions change in a transaction of their
+	// own, before the services. They are checked as by SetRegion, and are never deleted.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: there are no files, or a file name or the reason is invalid.
@@ -107,12 +108,13 @@ func (c *declarativeClient) Export(ctx context.Context, in *ExportRequest, opts 
 // All implementations must embed UnimplementedDeclarativeServer
 // for forward compatibility.
 //
-// Configures services from YAML files.
+// Configures services and regions from YAML files.
 type DeclarativeServer interface {
 	// Validates all files and then applies each service in one transaction. Invalid or
 	// denied settings are returned as problems. If validation finds any, nothing changes.
 	// A service that changes concurrently can still fail; the response then lists the
-	// services that were applied before it.
+	// services that were applied before it. The regions change in a transaction of their
+	// own, before the services. They are checked as by SetRegion, and are never deleted.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: there are no files, or a file name or the reason is invalid.

@@ -2469,9 +2469,13 @@ func (x *ConfigSnapshot) GetBoundaries() *Boundaries {
 type Boundaries struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Caller string                 `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"` // empty = the caller is in none
-	// The boundary of each region that has one. A client that starts in another region can tell from
-	// this that its cached snapshot does not apply.
-	ByRegion      map[string]string `protobuf:"bytes,2,rep,name=by_region,json=byRegion,proto3" json:"by_region,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The boundary of each defined region; empty = it is in none. A client that starts in another
+	// region can tell from this that its cached snapshot does not apply.
+	ByRegion map[string]string `protobuf:"bytes,2,rep,name=by_region,json=byRegion,proto3" json:"by_region,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The caller cannot be placed: it declares no defined region and no network has its address, or
+	// these point into two boundaries. The snapshot has flags, but no endpoint and no last resort.
+	// caller is then "@unplaced", a boundary that no region can be in.
+	Unplaced      bool `protobuf:"varint,3,opt,name=unplaced,proto3" json:"unplaced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2518,6 +2522,13 @@ func (x *Boundaries) GetByRegion() map[string]string {
 		return x.ByRegion
 	}
 	return nil
+}
+
+func (x *Boundaries) GetUnplaced() bool {
+	if x != nil {
+		return x.Unplaced
+	}
+	return false
 }
 
 // The rollout whose preview tokens are valid. They are signed with ConfigSnapshot.cookie_key.
@@ -3812,10 +3823,12 @@ func (x *SetFlagRequest) GetDisabledByFile() bool {
 
 // What the host keeps beside the definition of a flag or segment. Snapshots omit it.
 type FlagInfo struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Description   string                 `protobuf:"bytes,1,opt,name=description,proto3" json:"description,omitempty"`                  // at most 1,024 bytes
-	Owner         string                 `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`                              // at most 256 bytes
-	ServerOnly    bool                   `protobuf:"varint,3,opt,name=server_only,json=serverOnly,proto3" json:"server_only,omitempty"` // hidden from the OFREP tokens that browsers use; not for segments
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Description string                 `protobuf:"bytes,1,opt,name=description,proto3" json:"description,omitempty"` // at most 1,024 bytes
+	Owner       string                 `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`             // at most 256 bytes
+	// Hidden from the OFREP tokens that browsers use. Unless routing depends on it, it is also left out of
+	// the snapshots of other services that the sharing rule does not name. Not for segments.
+	ServerOnly    bool `protobuf:"varint,3,opt,name=server_only,json=serverOnly,proto3" json:"server_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7901,7 +7914,7 @@ func (x *SetIngressRequest) GetDelete() bool {
 type SetSharedServiceRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Service        string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	Consumers      []string               `protobuf:"bytes,2,rep,name=consumers,proto3" json:"consumers,omitempty"` // service names, or "*"
+	Consumers      []string               `protobuf:"bytes,2,rep,name=consumers,proto3" json:"consumers,omitempty"` // service names, "*" or both; only the named ones receive server-only flags
 	AllowedRegions []string               `protobuf:"bytes,3,rep,name=allowed_regions,json=allowedRegions,proto3" json:"allowed_regions,omitempty"`
 	Delete         bool                   `protobuf:"varint,4,opt,name=delete,proto3" json:"delete,omitempty"`
 	unknownFields  protoimpl.UnknownFields
@@ -11487,11 +11500,12 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0fSECTION_WEIGHTS\x10\x01\x12\x15\n" +
 	"\x11SECTION_RESIDENCY\x10\x02\x12\x10\n" +
 	"\fSECTION_PLAN\x10\x03\x12 \n" +
-	"\x1cSECTION_QUARANTINED_VARIANTS\x10\x04\"\xa1\x01\n" +
+	"\x1cSECTION_QUARANTINED_VARIANTS\x10\x04\"\xbd\x01\n" +
 	"\n" +
 	"Boundaries\x12\x16\n" +
 	"\x06caller\x18\x01 \x01(\tR\x06caller\x12>\n" +
-	"\tby_region\x18\x02 \x03(\v2!.dona.v1.Boundaries.ByRegionEntryR\bbyRegion\x1a;\n" +
+	"\tby_region\x18\x02 \x03(\v2!.dona.v1.Boundaries.ByRegionEntryR\bbyRegion\x12\x1a\n" +
+	"\bunplaced\x18\x03 \x01(\bR\bunplaced\x1a;\n" +
 	"\rByRegionEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"H\n" +

@@ -91,8 +91,10 @@ type ControlPlaneClient interface {
 	// The first change is sent immediately; later ones are coalesced for 20 to 500 ms.
 	// Removals, rollbacks, quarantine and residency changes skip the delay.
 	//
-	// A caller inside a boundary gets only the endpoints inside it. If it presents the current
-	// version with another boundary's checksum, the host makes a new version.
+	// A caller inside a boundary gets only the endpoints inside it. While a boundary exists, a
+	// caller that cannot be placed gets the flags and no endpoint: see Boundaries.unplaced. If a
+	// caller presents the current version with another boundary's checksum, the host makes a new
+	// version.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: a name is invalid, or last_checksum is neither empty nor 32
@@ -765,8 +767,10 @@ type ControlPlaneServer interface {
 	// The first change is sent immediately; later ones are coalesced for 20 to 500 ms.
 	// Removals, rollbacks, quarantine and residency changes skip the delay.
 	//
-	// A caller inside a boundary gets only the endpoints inside it. If it presents the current
-	// version with another boundary's checksum, the host makes a new version.
+	// A caller inside a boundary gets only the endpoints inside it. While a boundary exists, a
+	// caller that cannot be placed gets the flags and no endpoint: see Boundaries.unplaced. If a
+	// caller presents the current version with another boundary's checksum, the host makes a new
+	// version.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: a name is invalid, or last_checksum is neither empty nor 32

@@ -189,7 +189,8 @@ type HostAdminClient interface {
 	ListIdentities(ctx context.Context, in *ListIdentitiesRequest, opts ...grpc.CallOption) (*ListIdentitiesReply, error)
 	// Revokes a SPIFFE ID, whichever CA issued it. Every host rejects its calls and
 	// renewals and closes its streams. Bootstrap tokens for it or created by it become
-	// invalid. Repeating the call changes nothing.
+	// invalid, as do the admin API tokens that it created and their bootstrap tokens. Its
+	// other API tokens stay valid. Repeating the call changes nothing.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: spiffe_id is malformed or in another trust domain; reason is
@@ -200,7 +201,7 @@ type HostAdminClient interface {
 	//
 	// Durability: durable.
 	//
-	// Audit: `svid.revoke`.
+	// Audit: `svid.revoke`, `apitoken.revoke`.
 	RevokeIdentity(ctx context.Context, in *RevokeIdentityRequest, opts ...grpc.CallOption) (*IdentityInfo, error)
 	// Allows a revoked SPIFFE ID to enroll again. Earlier certificates and tokens stay
 	// invalid.
@@ -605,7 +606,8 @@ type HostAdminServer interface {
 	ListIdentities(context.Context, *ListIdentitiesRequest) (*ListIdentitiesReply, error)
 	// Revokes a SPIFFE ID, whichever CA issued it. Every host rejects its calls and
 	// renewals and closes its streams. Bootstrap tokens for it or created by it become
-	// invalid. Repeating the call changes nothing.
+	// invalid, as do the admin API tokens that it created and their bootstrap tokens. Its
+	// other API tokens stay valid. Repeating the call changes nothing.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: spiffe_id is malformed or in another trust domain; reason is
@@ -616,7 +618,7 @@ type HostAdminServer interface {
 	//
 	// Durability: durable.
 	//
-	// Audit: `svid.revoke`.
+	// Audit: `svid.revoke`, `apitoken.revoke`.
 	RevokeIdentity(context.Context, *RevokeIdentityRequest) (*IdentityInfo, error)
 	// Allows a revoked SPIFFE ID to enroll again. Earlier certificates and tokens stay
 	// invalid.

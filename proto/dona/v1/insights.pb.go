@@ -1182,8 +1182,9 @@ type ExplainRequest struct {
 	Flag          string                 `protobuf:"bytes,2,opt,name=flag,proto3" json:"flag,omitempty"` // evaluate only this flag, and make no routing decision
 	Unit          string                 `protobuf:"bytes,3,opt,name=unit,proto3" json:"unit,omitempty"`
 	Attributes    *structpb.Struct       `protobuf:"bytes,4,opt,name=attributes,proto3" json:"attributes,omitempty"`
-	Regions       []string               `protobuf:"bytes,5,rep,name=regions,proto3" json:"regions,omitempty"`                               // allowed to serve the request; empty = any
-	CallerRegion  string                 `protobuf:"bytes,6,opt,name=caller_region,json=callerRegion,proto3" json:"caller_region,omitempty"` // decide as a caller in this region, which may be inside a boundary
+	Regions       []string               `protobuf:"bytes,5,rep,name=regions,proto3" json:"regions,omitempty"`                                  // allowed to serve the request; empty = any
+	CallerRegion  string                 `protobuf:"bytes,6,opt,name=caller_region,json=callerRegion,proto3" json:"caller_region,omitempty"`    // decide as a caller in this region, which may be inside a boundary
+	CallerService string                 `protobuf:"bytes,7,opt,name=caller_service,json=callerService,proto3" json:"caller_service,omitempty"` // evaluate with only the flags that this service's workloads receive
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1260,6 +1261,13 @@ func (x *ExplainRequest) GetCallerRegion() string {
 	return ""
 }
 
+func (x *ExplainRequest) GetCallerService() string {
+	if x != nil {
+		return x.CallerService
+	}
+	return ""
+}
+
 type ExplainReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Version       uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // of the snapshot
@@ -1271,6 +1279,7 @@ type ExplainReply struct {
 	Flags         []*ExplainedFlag       `protobuf:"bytes,7,rep,name=flags,proto3" json:"flags,omitempty"`                                   // the requested flag, or all value flags
 	CallerRegion  string                 `protobuf:"bytes,8,opt,name=caller_region,json=callerRegion,proto3" json:"caller_region,omitempty"` // as requested
 	Boundary      string                 `protobuf:"bytes,9,opt,name=boundary,proto3" json:"boundary,omitempty"`                             // that restricted the decision; empty = none
+	Unplaced      bool                   `protobuf:"varint,10,opt,name=unplaced,proto3" json:"unplaced,omitempty"`                           // caller_region is not defined, so the caller gets no endpoint
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1366,6 +1375,13 @@ func (x *ExplainReply) GetBoundary() string {
 		return x.Boundary
 	}
 	return ""
+}
+
+func (x *ExplainReply) GetUnplaced() bool {
+	if x != nil {
+		return x.Unplaced
+	}
+	return false
 }
 
 type ExplainStage struct {
@@ -1608,7 +1624,7 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x16\n" +
 	"\x06sha256\x18\x02 \x01(\tR\x06sha256\"&\n" +
 	"\x10GetEvidenceReply\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data\"\xca\x01\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"\xf1\x01\n" +
 	"\x0eExplainRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04flag\x18\x02 \x01(\tR\x04flag\x12\x12\n" +
@@ -1617,7 +1633,8 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"attributes\x18\x04 \x01(\v2\x17.google.protobuf.StructR\n" +
 	"attributes\x12\x18\n" +
 	"\aregions\x18\x05 \x03(\tR\aregions\x12#\n" +
-	"\rcaller_region\x18\x06 \x01(\tR\fcallerRegion\"\xbb\x02\n" +
+	"\rcaller_region\x18\x06 \x01(\tR\fcallerRegion\x12%\n" +
+	"\x0ecaller_service\x18\a \x01(\tR\rcallerService\"\xd7\x02\n" +
 	"\fExplainReply\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12-\n" +
 	"\x06stages\x18\x02 \x03(\v2\x15.dona.v1.ExplainStageR\x06stages\x12\x1a\n" +
@@ -1627,7 +1644,9 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"\x05error\x18\x06 \x01(\tR\x05error\x12,\n" +
 	"\x05flags\x18\a \x03(\v2\x16.dona.v1.ExplainedFlagR\x05flags\x12#\n" +
 	"\rcaller_region\x18\b \x01(\tR\fcallerRegion\x12\x1a\n" +
-	"\bboundary\x18\t \x01(\tR\bboundary\"R\n" +
+	"\bboundary\x18\t \x01(\tR\bboundary\x12\x1a\n" +
+	"\bunplaced\x18\n" +
+	" \x01(\bR\bunplaced\"R\n" +
 	"\fExplainStage\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06result\x18\x02 \x01(\tR\x06result\x12\x16\n" +

@@ -82,15 +82,16 @@ func (x *Region) GetNetworks() []string {
 }
 
 type SetRegionRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Boundary      *string                `protobuf:"bytes,2,opt,name=boundary,proto3,oneof" json:"boundary,omitempty"` // empty = remove the region from its boundary
-	Networks      []string               `protobuf:"bytes,3,rep,name=networks,proto3" json:"networks,omitempty"`       // replaces the list
-	ClearNetworks bool                   `protobuf:"varint,4,opt,name=clear_networks,json=clearNetworks,proto3" json:"clear_networks,omitempty"`
-	Force         bool                   `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`                 // apply the change whatever its effect
-	DryRun        bool                   `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // only report the effect
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Name           string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Boundary       *string                `protobuf:"bytes,2,opt,name=boundary,proto3,oneof" json:"boundary,omitempty"` // empty = remove the region from its boundary
+	Networks       []string               `protobuf:"bytes,3,rep,name=networks,proto3" json:"networks,omitempty"`       // replaces the list
+	ClearNetworks  bool                   `protobuf:"varint,4,opt,name=clear_networks,json=clearNetworks,proto3" json:"clear_networks,omitempty"`
+	Force          bool                   `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`                                         // apply the change even if it takes something out of service
+	DryRun         bool                   `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`                         // only report the effect
+	ReleaseCallers bool                   `protobuf:"varint,7,opt,name=release_callers,json=releaseCallers,proto3" json:"release_callers,omitempty"` // apply the change even if it releases callers
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SetRegionRequest) Reset() {
@@ -165,13 +166,21 @@ func (x *SetRegionRequest) GetDryRun() bool {
 	return false
 }
 
+func (x *SetRegionRequest) GetReleaseCallers() bool {
+	if x != nil {
+		return x.ReleaseCallers
+	}
+	return false
+}
+
 type DeleteRegionRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
-	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Name           string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Force          bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
+	DryRun         bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	ReleaseCallers bool                   `protobuf:"varint,4,opt,name=release_callers,json=releaseCallers,proto3" json:"release_callers,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *DeleteRegionRequest) Reset() {
@@ -225,6 +234,13 @@ func (x *DeleteRegionRequest) GetDryRun() bool {
 	return false
 }
 
+func (x *DeleteRegionRequest) GetReleaseCallers() bool {
+	if x != nil {
+		return x.ReleaseCallers
+	}
+	return false
+}
+
 // The effect of a change on what is registered and connected now. Each list has at most 200 items.
 type RegionChange struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
@@ -235,6 +251,7 @@ type RegionChange struct {
 	LostIngresses     []*Ingress             `protobuf:"bytes,5,rep,name=lost_ingresses,json=lostIngresses,proto3" json:"lost_ingresses,omitempty"` // rules for which a connected proxy would have no endpoint
 	ExcludedEndpoints []*ExcludedEndpoint    `protobuf:"bytes,6,rep,name=excluded_endpoints,json=excludedEndpoints,proto3" json:"excluded_endpoints,omitempty"`
 	Omitted           uint32                 `protobuf:"varint,7,opt,name=omitted,proto3" json:"omitted,omitempty"` // items beyond the limit of the lists
+	ReleasedCallers   []*ReleasedCaller      `protobuf:"bytes,8,rep,name=released_callers,json=releasedCallers,proto3" json:"released_callers,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -318,6 +335,90 @@ func (x *RegionChange) GetOmitted() uint32 {
 	return 0
 }
 
+func (x *RegionChange) GetReleasedCallers() []*ReleasedCaller {
+	if x != nil {
+		return x.ReleasedCallers
+	}
+	return nil
+}
+
+// Callers that would leave their boundary, or that cannot be placed now and would be unrestricted.
+type ReleasedCaller struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Caller           string                 `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`                                             // their service; empty = unknown
+	CallerRegion     string                 `protobuf:"bytes,2,opt,name=caller_region,json=callerRegion,proto3" json:"caller_region,omitempty"`             // as they declare it; may be empty
+	PreviousBoundary string                 `protobuf:"bytes,3,opt,name=previous_boundary,json=previousBoundary,proto3" json:"previous_boundary,omitempty"` // empty = they cannot be placed now
+	Boundary         string                 `protobuf:"bytes,4,opt,name=boundary,proto3" json:"boundary,omitempty"`                                         // afterwards; empty = they may use any region
+	Instances        uint32                 `protobuf:"varint,5,opt,name=instances,proto3" json:"instances,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *ReleasedCaller) Reset() {
+	*x = ReleasedCaller{}
+	mi := &file_dona_v1_regions_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReleasedCaller) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReleasedCaller) ProtoMessage() {}
+
+func (x *ReleasedCaller) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_regions_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReleasedCaller.ProtoReflect.Descriptor instead.
+func (*ReleasedCaller) Descriptor() ([]byte, []int) {
+	return file_dona_v1_regions_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ReleasedCaller) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
+func (x *ReleasedCaller) GetCallerRegion() string {
+	if x != nil {
+		return x.CallerRegion
+	}
+	return ""
+}
+
+func (x *ReleasedCaller) GetPreviousBoundary() string {
+	if x != nil {
+		return x.PreviousBoundary
+	}
+	return ""
+}
+
+func (x *ReleasedCaller) GetBoundary() string {
+	if x != nil {
+		return x.Boundary
+	}
+	return ""
+}
+
+func (x *ReleasedCaller) GetInstances() uint32 {
+	if x != nil {
+		return x.Instances
+	}
+	return 0
+}
+
 // Callers that have an endpoint of a service now, and would have none.
 type LostService struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -326,13 +427,14 @@ type LostService struct {
 	CallerRegion  string                 `protobuf:"bytes,3,opt,name=caller_region,json=callerRegion,proto3" json:"caller_region,omitempty"`
 	Boundary      string                 `protobuf:"bytes,4,opt,name=boundary,proto3" json:"boundary,omitempty"` // empty if they are in none, and lose the service because its endpoints are excluded
 	Instances     uint32                 `protobuf:"varint,5,opt,name=instances,proto3" json:"instances,omitempty"`
+	Unplaced      bool                   `protobuf:"varint,6,opt,name=unplaced,proto3" json:"unplaced,omitempty"` // they could not be placed, and boundary is empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LostService) Reset() {
 	*x = LostService{}
-	mi := &file_dona_v1_regions_proto_msgTypes[4]
+	mi := &file_dona_v1_regions_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -344,7 +446,7 @@ func (x *LostService) String() string {
 func (*LostService) ProtoMessage() {}
 
 func (x *LostService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_regions_proto_msgTypes[4]
+	mi := &file_dona_v1_regions_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -357,7 +459,7 @@ func (x *LostService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostService.ProtoReflect.Descriptor instead.
 func (*LostService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_regions_proto_rawDescGZIP(), []int{4}
+	return file_dona_v1_regions_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *LostService) GetService() string {
@@ -395,6 +497,13 @@ func (x *LostService) GetInstances() uint32 {
 	return 0
 }
 
+func (x *LostService) GetUnplaced() bool {
+	if x != nil {
+		return x.Unplaced
+	}
+	return false
+}
+
 // An endpoint whose address lies only in the networks of other regions.
 type ExcludedEndpoint struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -407,7 +516,7 @@ type ExcludedEndpoint struct {
 
 func (x *ExcludedEndpoint) Reset() {
 	*x = ExcludedEndpoint{}
-	mi := &file_dona_v1_regions_proto_msgTypes[5]
+	mi := &file_dona_v1_regions_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -419,7 +528,7 @@ func (x *ExcludedEndpoint) String() string {
 func (*ExcludedEndpoint) ProtoMessage() {}
 
 func (x *ExcludedEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_regions_proto_msgTypes[5]
+	mi := &file_dona_v1_regions_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -432,7 +541,7 @@ func (x *ExcludedEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExcludedEndpoint.ProtoReflect.Descriptor instead.
 func (*ExcludedEndpoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_regions_proto_rawDescGZIP(), []int{5}
+	return file_dona_v1_regions_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ExcludedEndpoint) GetService() string {
@@ -464,7 +573,7 @@ type ListRegionsRequest struct {
 
 func (x *ListRegionsRequest) Reset() {
 	*x = ListRegionsRequest{}
-	mi := &file_dona_v1_regions_proto_msgTypes[6]
+	mi := &file_dona_v1_regions_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -476,7 +585,7 @@ func (x *ListRegionsRequest) String() string {
 func (*ListRegionsRequest) ProtoMessage() {}
 
 func (x *ListRegionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_regions_proto_msgTypes[6]
+	mi := &file_dona_v1_regions_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -489,7 +598,7 @@ func (x *ListRegionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRegionsRequest.ProtoReflect.Descriptor instead.
 func (*ListRegionsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_regions_proto_rawDescGZIP(), []int{6}
+	return file_dona_v1_regions_proto_rawDescGZIP(), []int{7}
 }
 
 type ListRegionsReply struct {
@@ -502,7 +611,7 @@ type ListRegionsReply struct {
 
 func (x *ListRegionsReply) Reset() {
 	*x = ListRegionsReply{}
-	mi := &file_dona_v1_regions_proto_msgTypes[7]
+	mi := &file_dona_v1_regions_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -514,7 +623,7 @@ func (x *ListRegionsReply) String() string {
 func (*ListRegionsReply) ProtoMessage() {}
 
 func (x *ListRegionsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_regions_proto_msgTypes[7]
+	mi := &file_dona_v1_regions_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -527,7 +636,7 @@ func (x *ListRegionsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRegionsReply.ProtoReflect.Descriptor instead.
 func (*ListRegionsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_regions_proto_rawDescGZIP(), []int{7}
+	return file_dona_v1_regions_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListRegionsReply) GetRegions() []*Region {
@@ -555,7 +664,7 @@ type AttestationIndexRequest struct {
 
 func (x *AttestationIndexRequest) Reset() {
 	*x = AttestationIndexRequest{}
-	mi := &file_dona_v1_regions_proto_msgTypes[8]
+	mi := &file_dona_v1_regions_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -567,7 +676,7 @@ func (x *AttestationIndexRequest) String() string {
 func (*AttestationIndexRequest) ProtoMessage() {}
 
 func (x *AttestationIndexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_regions_proto_msgTypes[8]
+	mi := &file_dona_v1_regions_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -580,7 +689,7 @@ func (x *AttestationIndexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationIndexRequest.ProtoReflect.Descriptor instead.
 func (*AttestationIndexRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_regions_proto_rawDescGZIP(), []int{8}
+	return file_dona_v1_regions_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AttestationIndexRequest) GetFromUnix() int64 {
@@ -615,7 +724,7 @@ type AttestationIndexReply struct {
 
 func (x *AttestationIndexReply) Reset() {
 	*x = AttestationIndexReply{}
-	mi := &file_dona_v1_regions_proto_msgTypes[9]
+	mi := &file_dona_v1_regions_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -627,7 +736,7 @@ func (x *AttestationIndexReply) String() string {
 func (*AttestationIndexReply) ProtoMessage() {}
 
 func (x *AttestationIndexReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_regions_proto_msgTypes[9]
+	mi := &file_dona_v1_regions_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -640,7 +749,7 @@ func (x *AttestationIndexReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationIndexReply.ProtoReflect.Descriptor instead.
 func (*AttestationIndexReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_regions_proto_rawDescGZIP(), []int{9}
+	return file_dona_v1_regions_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *AttestationIndexReply) GetIndexJson() []byte {
@@ -672,7 +781,7 @@ type ListRecentFlowsRequest struct {
 
 func (x *ListRecentFlowsRequest) Reset() {
 	*x = ListRecentFlowsRequest{}
-	mi := &file_dona_v1_regions_proto_msgTypes[10]
+	mi := &file_dona_v1_regions_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -684,7 +793,7 @@ func (x *ListRecentFlowsRequest) String() string {
 func (*ListRecentFlowsRequest) ProtoMessage() {}
 
 func (x *ListRecentFlowsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_regions_proto_msgTypes[10]
+	mi := &file_dona_v1_regions_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -697,7 +806,7 @@ func (x *ListRecentFlowsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRecentFlowsRequest.ProtoReflect.Descriptor instead.
 func (*ListRecentFlowsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_regions_proto_rawDescGZIP(), []int{10}
+	return file_dona_v1_regions_proto_rawDescGZIP(), []int{11}
 }
 
 type ListRecentFlowsReply struct {
@@ -714,7 +823,7 @@ type ListRecentFlowsReply struct {
 
 func (x *ListRecentFlowsReply) Reset() {
 	*x = ListRecentFlowsReply{}
-	mi := &file_dona_v1_regions_proto_msgTypes[11]
+	mi := &file_dona_v1_regions_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -726,7 +835,7 @@ func (x *ListRecentFlowsReply) String() string {
 func (*ListRecentFlowsReply) ProtoMessage() {}
 
 func (x *ListRecentFlowsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_regions_proto_msgTypes[11]
+	mi := &file_dona_v1_regions_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -739,7 +848,7 @@ func (x *ListRecentFlowsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRecentFlowsReply.ProtoReflect.Descriptor instead.
 func (*ListRecentFlowsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_regions_proto_rawDescGZIP(), []int{11}
+	return file_dona_v1_regions_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListRecentFlowsReply) GetFromUnix() int64 {
@@ -803,7 +912,7 @@ type CallFlow struct {
 
 func (x *CallFlow) Reset() {
 	*x = CallFlow{}
-	mi := &file_dona_v1_regions_proto_msgTypes[12]
+	mi := &file_dona_v1_regions_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -815,7 +924,7 @@ func (x *CallFlow) String() string {
 func (*CallFlow) ProtoMessage() {}
 
 func (x *CallFlow) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_regions_proto_msgTypes[12]
+	mi := &file_dona_v1_regions_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -828,7 +937,7 @@ func (x *CallFlow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallFlow.ProtoReflect.Descriptor instead.
 func (*CallFlow) Descriptor() ([]byte, []int) {
-	return file_dona_v1_regions_proto_rawDescGZIP(), []int{12}
+	return file_dona_v1_regions_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CallFlow) GetService() string {
@@ -915,7 +1024,7 @@ type ResidencyGap struct {
 
 func (x *ResidencyGap) Reset() {
 	*x = ResidencyGap{}
-	mi := &file_dona_v1_regions_proto_msgTypes[13]
+	mi := &file_dona_v1_regions_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -927,7 +1036,7 @@ func (x *ResidencyGap) String() string {
 func (*ResidencyGap) ProtoMessage() {}
 
 func (x *ResidencyGap) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_regions_proto_msgTypes[13]
+	mi := &file_dona_v1_regions_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -940,7 +1049,7 @@ func (x *ResidencyGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResidencyGap.ProtoReflect.Descriptor instead.
 func (*ResidencyGap) Descriptor() ([]byte, []int) {
-	return file_dona_v1_regions_proto_rawDescGZIP(), []int{13}
+	return file_dona_v1_regions_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ResidencyGap) GetReason() string {
@@ -986,19 +1095,21 @@ const file_dona_v1_regions_proto_rawDesc = "" +
 	"\x06Region\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bboundary\x18\x02 \x01(\tR\bboundary\x12\x1a\n" +
-	"\bnetworks\x18\x03 \x03(\tR\bnetworks\"\xc6\x01\n" +
+	"\bnetworks\x18\x03 \x03(\tR\bnetworks\"\xef\x01\n" +
 	"\x10SetRegionRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
 	"\bboundary\x18\x02 \x01(\tH\x00R\bboundary\x88\x01\x01\x12\x1a\n" +
 	"\bnetworks\x18\x03 \x03(\tR\bnetworks\x12%\n" +
 	"\x0eclear_networks\x18\x04 \x01(\bR\rclearNetworks\x12\x14\n" +
 	"\x05force\x18\x05 \x01(\bR\x05force\x12\x17\n" +
-	"\adry_run\x18\x06 \x01(\bR\x06dryRunB\v\n" +
-	"\t_boundary\"X\n" +
+	"\adry_run\x18\x06 \x01(\bR\x06dryRun\x12'\n" +
+	"\x0frelease_callers\x18\a \x01(\bR\x0ereleaseCallersB\v\n" +
+	"\t_boundary\"\x81\x01\n" +
 	"\x13DeleteRegionRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05force\x18\x02 \x01(\bR\x05force\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\xd6\x02\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12'\n" +
+	"\x0frelease_callers\x18\x04 \x01(\bR\x0ereleaseCallers\"\x9a\x03\n" +
 	"\fRegionChange\x12'\n" +
 	"\x06region\x18\x01 \x01(\v2\x0f.dona.v1.RegionR\x06region\x12+\n" +
 	"\bprevious\x18\x02 \x01(\v2\x0f.dona.v1.RegionR\bprevious\x12\x18\n" +
@@ -1006,13 +1117,21 @@ const file_dona_v1_regions_proto_rawDesc = "" +
 	"\rlost_services\x18\x04 \x03(\v2\x14.dona.v1.LostServiceR\flostServices\x127\n" +
 	"\x0elost_ingresses\x18\x05 \x03(\v2\x10.dona.v1.IngressR\rlostIngresses\x12H\n" +
 	"\x12excluded_endpoints\x18\x06 \x03(\v2\x19.dona.v1.ExcludedEndpointR\x11excludedEndpoints\x12\x18\n" +
-	"\aomitted\x18\a \x01(\rR\aomitted\"\x9e\x01\n" +
+	"\aomitted\x18\a \x01(\rR\aomitted\x12B\n" +
+	"\x10released_callers\x18\b \x03(\v2\x17.dona.v1.ReleasedCallerR\x0freleasedCallers\"\xb4\x01\n" +
+	"\x0eReleasedCaller\x12\x16\n" +
+	"\x06caller\x18\x01 \x01(\tR\x06caller\x12#\n" +
+	"\rcaller_region\x18\x02 \x01(\tR\fcallerRegion\x12+\n" +
+	"\x11previous_boundary\x18\x03 \x01(\tR\x10previousBoundary\x12\x1a\n" +
+	"\bboundary\x18\x04 \x01(\tR\bboundary\x12\x1c\n" +
+	"\tinstances\x18\x05 \x01(\rR\tinstances\"\xba\x01\n" +
 	"\vLostService\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x16\n" +
 	"\x06caller\x18\x02 \x01(\tR\x06caller\x12#\n" +
 	"\rcaller_region\x18\x03 \x01(\tR\fcallerRegion\x12\x1a\n" +
 	"\bboundary\x18\x04 \x01(\tR\bboundary\x12\x1c\n" +
-	"\tinstances\x18\x05 \x01(\rR\tinstances\"\x84\x01\n" +
+	"\tinstances\x18\x05 \x01(\rR\tinstances\x12\x1a\n" +
+	"\bunplaced\x18\x06 \x01(\bR\bunplaced\"\x84\x01\n" +
 	"\x10ExcludedEndpoint\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12-\n" +
 	"\bendpoint\x18\x02 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12'\n" +
@@ -1079,51 +1198,53 @@ func file_dona_v1_regions_proto_rawDescGZIP() []byte {
 	return file_dona_v1_regions_proto_rawDescData
 }
 
-var file_dona_v1_regions_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_dona_v1_regions_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_dona_v1_regions_proto_goTypes = []any{
 	(*Region)(nil),                  // 0: dona.v1.Region
 	(*SetRegionRequest)(nil),        // 1: dona.v1.SetRegionRequest
 	(*DeleteRegionRequest)(nil),     // 2: dona.v1.DeleteRegionRequest
 	(*RegionChange)(nil),            // 3: dona.v1.RegionChange
-	(*LostService)(nil),             // 4: dona.v1.LostService
-	(*ExcludedEndpoint)(nil),        // 5: dona.v1.ExcludedEndpoint
-	(*ListRegionsRequest)(nil),      // 6: dona.v1.ListRegionsRequest
-	(*ListRegionsReply)(nil),        // 7: dona.v1.ListRegionsReply
-	(*AttestationIndexRequest)(nil), // 8: dona.v1.AttestationIndexRequest
-	(*AttestationIndexReply)(nil),   // 9: dona.v1.AttestationIndexReply
-	(*ListRecentFlowsRequest)(nil),  // 10: dona.v1.ListRecentFlowsRequest
-	(*ListRecentFlowsReply)(nil),    // 11: dona.v1.ListRecentFlowsReply
-	(*CallFlow)(nil),                // 12: dona.v1.CallFlow
-	(*ResidencyGap)(nil),            // 13: dona.v1.ResidencyGap
-	(*Ingress)(nil),                 // 14: dona.v1.Ingress
-	(*Endpoint)(nil),                // 15: dona.v1.Endpoint
+	(*ReleasedCaller)(nil),          // 4: dona.v1.ReleasedCaller
+	(*LostService)(nil),             // 5: dona.v1.LostService
+	(*ExcludedEndpoint)(nil),        // 6: dona.v1.ExcludedEndpoint
+	(*ListRegionsRequest)(nil),      // 7: dona.v1.ListRegionsRequest
+	(*ListRegionsReply)(nil),        // 8: dona.v1.ListRegionsReply
+	(*AttestationIndexRequest)(nil), // 9: dona.v1.AttestationIndexRequest
+	(*AttestationIndexReply)(nil),   // 10: dona.v1.AttestationIndexReply
+	(*ListRecentFlowsRequest)(nil),  // 11: dona.v1.ListRecentFlowsRequest
+	(*ListRecentFlowsReply)(nil),    // 12: dona.v1.ListRecentFlowsReply
+	(*CallFlow)(nil),                // 13: dona.v1.CallFlow
+	(*ResidencyGap)(nil),            // 14: dona.v1.ResidencyGap
+	(*Ingress)(nil),                 // 15: dona.v1.Ingress
+	(*Endpoint)(nil),                // 16: dona.v1.Endpoint
 }
 var file_dona_v1_regions_proto_depIdxs = []int32{
 	0,  // 0: dona.v1.RegionChange.region:type_name -> dona.v1.Region
 	0,  // 1: dona.v1.RegionChange.previous:type_name -> dona.v1.Region
-	4,  // 2: dona.v1.RegionChange.lost_services:type_name -> dona.v1.LostService
-	14, // 3: dona.v1.RegionChange.lost_ingresses:type_name -> dona.v1.Ingress
-	5,  // 4: dona.v1.RegionChange.excluded_endpoints:type_name -> dona.v1.ExcludedEndpoint
-	15, // 5: dona.v1.ExcludedEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	0,  // 6: dona.v1.ListRegionsReply.regions:type_name -> dona.v1.Region
-	0,  // 7: dona.v1.ListRecentFlowsReply.regions:type_name -> dona.v1.Region
-	12, // 8: dona.v1.ListRecentFlowsReply.flows:type_name -> dona.v1.CallFlow
-	13, // 9: dona.v1.ListRecentFlowsReply.gaps:type_name -> dona.v1.ResidencyGap
-	1,  // 10: dona.v1.Regions.SetRegion:input_type -> dona.v1.SetRegionRequest
-	2,  // 11: dona.v1.Regions.DeleteRegion:input_type -> dona.v1.DeleteRegionRequest
-	6,  // 12: dona.v1.Regions.ListRegions:input_type -> dona.v1.ListRegionsRequest
-	8,  // 13: dona.v1.Regions.GetAttestationIndex:input_type -> dona.v1.AttestationIndexRequest
-	10, // 14: dona.v1.Regions.ListRecentFlows:input_type -> dona.v1.ListRecentFlowsRequest
-	3,  // 15: dona.v1.Regions.SetRegion:output_type -> dona.v1.RegionChange
-	3,  // 16: dona.v1.Regions.DeleteRegion:output_type -> dona.v1.RegionChange
-	7,  // 17: dona.v1.Regions.ListRegions:output_type -> dona.v1.ListRegionsReply
-	9,  // 18: dona.v1.Regions.GetAttestationIndex:output_type -> dona.v1.AttestationIndexReply
-	11, // 19: dona.v1.Regions.ListRecentFlows:output_type -> dona.v1.ListRecentFlowsReply
-	15, // [15:20] is the sub-list for method output_type
-	10, // [10:15] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	5,  // 2: dona.v1.RegionChange.lost_services:type_name -> dona.v1.LostService
+	15, // 3: dona.v1.RegionChange.lost_ingresses:type_name -> dona.v1.Ingress
+	6,  // 4: dona.v1.RegionChange.excluded_endpoints:type_name -> dona.v1.ExcludedEndpoint
+	4,  // 5: dona.v1.RegionChange.released_callers:type_name -> dona.v1.ReleasedCaller
+	16, // 6: dona.v1.ExcludedEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	0,  // 7: dona.v1.ListRegionsReply.regions:type_name -> dona.v1.Region
+	0,  // 8: dona.v1.ListRecentFlowsReply.regions:type_name -> dona.v1.Region
+	13, // 9: dona.v1.ListRecentFlowsReply.flows:type_name -> dona.v1.CallFlow
+	14, // 10: dona.v1.ListRecentFlowsReply.gaps:type_name -> dona.v1.ResidencyGap
+	1,  // 11: dona.v1.Regions.SetRegion:input_type -> dona.v1.SetRegionRequest
+	2,  // 12: dona.v1.Regions.DeleteRegion:input_type -> dona.v1.DeleteRegionRequest
+	7,  // 13: dona.v1.Regions.ListRegions:input_type -> dona.v1.ListRegionsRequest
+	9,  // 14: dona.v1.Regions.GetAttestationIndex:input_type -> dona.v1.AttestationIndexRequest
+	11, // 15: dona.v1.Regions.ListRecentFlows:input_type -> dona.v1.ListRecentFlowsRequest
+	3,  // 16: dona.v1.Regions.SetRegion:output_type -> dona.v1.RegionChange
+	3,  // 17: dona.v1.Regions.DeleteRegion:output_type -> dona.v1.RegionChange
+	8,  // 18: dona.v1.Regions.ListRegions:output_type -> dona.v1.ListRegionsReply
+	10, // 19: dona.v1.Regions.GetAttestationIndex:output_type -> dona.v1.AttestationIndexReply
+	12, // 20: dona.v1.Regions.ListRecentFlows:output_type -> dona.v1.ListRecentFlowsReply
+	16, // [16:21] is the sub-list for method output_type
+	11, // [11:16] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_regions_proto_init() }
@@ -1139,7 +1260,7 @@ func file_dona_v1_regions_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_regions_proto_rawDesc), len(file_dona_v1_regions_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

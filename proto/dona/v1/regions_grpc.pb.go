@@ -34,14 +34,15 @@ const (
 // boundary gets only the endpoints inside it, for every service.
 type RegionsClient interface {
 	// Creates or changes a region. Absent or empty fields keep their values. A change that would
-	// take something out of service is not applied unless force is set; the reply lists what.
-	// Repeating a request is a no-op.
+	// take something out of service is not applied unless force is set, and one that would release
+	// callers is not applied unless release_callers is set; the reply lists both. Repeating a
+	// request is a no-op.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: a name or a network is invalid; there are more than 64 networks; networks
 	//     is combined with clear_networks.
 	//   - FAILED_PRECONDITION: a host of the cluster is too old to enforce boundaries; the stored
-	//     regions are corrupt, and force is not set.
+	//     regions are corrupt, and force is not set, or neither a boundary nor release_callers is.
 	//   - RESOURCE_EXHAUSTED: there would be more than 64 regions or 16 boundaries.
 	//
 	// Durability: durable.
@@ -152,14 +153,15 @@ func (c *regionsClient) ListRecentFlows(ctx context.Context, in *ListRecentFlows
 // boundary gets only the endpoints inside it, for every service.
 type RegionsServer interface {
 	// Creates or changes a region. Absent or empty fields keep their values. A change that would
-	// take something out of service is not applied unless force is set; the reply lists what.
-	// Repeating a request is a no-op.
+	// take something out of service is not applied unless force is set, and one that would release
+	// callers is not applied unless release_callers is set; the reply lists both. Repeating a
+	// request is a no-op.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: a name or a network is invalid; there are more than 64 networks; networks
 	//     is combined with clear_networks.
 	//   - FAILED_PRECONDITION: a host of the cluster is too old to enforce boundaries; the stored
-	//     regions are corrupt, and force is not set.
+	//     regions are corrupt, and force is not set, or neither a boundary nor release_callers is.
 	//   - RESOURCE_EXHAUSTED: there would be more than 64 regions or 16 boundaries.
 	//
 	// Durability: durable.
