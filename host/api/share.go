@@ -16,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/reason"
 )
 
 // SetSharedService says who may watch a service, or that everyone may again.
@@ -26,7 +27,10 @@ func (s *ControlPlane) SetSharedService(ctx context.Context, req *donav1.SetShar
 const sharingRetry = time.Second
 
 // errNotShared does not say whether the service exists.
-var errNotShared = refusal.New(refusal.Denied, "this service is not shared with the caller in its region; an operator can grant access with dona share set")
+var errNotShared = &refusal.Error{
+	Kind: refusal.Denied, Cause: reason.NotShared,
+	Text: "this service is not shared with the caller in its region; an operator can grant access with dona share set",
+}
 
 // watches are the open watches of this host by service, so that those that lose
 // their right can be ended. The zero value is ready.

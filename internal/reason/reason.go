@@ -27,6 +27,10 @@ const (
 	NothingToCheck   Reason = "nothing_to_check" // the checker is registered, but no probe is configured
 
 	UnsupportedVersion Reason = "unsupported_version" // the call had no effect
+
+	// A client drops a service's routes for these two, and for no other error.
+	NotShared Reason = "not_shared" // the service's sharing rule excludes the caller
+	Revoked   Reason = "revoked"    // the caller's certificate is revoked
 )
 
 // WarningKey is the gRPC trailer or HTTP header with a warning about a call that succeeded.

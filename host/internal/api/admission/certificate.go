@@ -9,7 +9,6 @@ import (
 	"github.com/spiffe/go-spiffe/v2/spiffetls/tlsconfig"
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/host/internal/api/authz"
 	"github.com/dodona-project/dodona/host/internal/api/rpcstatus"
@@ -20,7 +19,7 @@ import (
 var (
 	ErrExpired   = rpcstatus.Error(codes.Unauthenticated, reason.StaleCertificate, "the client certificate has expired; reconnect with a new one")
 	errUntrusted = rpcstatus.Error(codes.Unauthenticated, reason.StaleCertificate, "the client certificate is no longer trusted; reconnect with a new one")
-	ErrRevoked   = status.Error(codes.Unauthenticated, "the client certificate has been revoked")
+	ErrRevoked   = rpcstatus.Error(codes.Unauthenticated, reason.Revoked, "the client certificate has been revoked")
 )
 
 // ServerTLS requires TLS 1.3 and a client X.509-SVID with one of Dodona's ID paths in
