@@ -159,6 +159,70 @@ func (x *MemberRecord) GetForgotten() bool {
 	return false
 }
 
+// pool/environments: the environments whose gateways and checkers are admitted while none is
+// configured. It has one, unless the pool had several before this record existed.
+type PoolEnvironments struct {
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Environments []string               `protobuf:"bytes,1,rep,name=environments,proto3" json:"environments,omitempty"` // sorted
+	// The members, as <kind>/<id>, that were known when this record was created and have not called
+	// since. Their registrations have no environment, so each one's next call adds its own.
+	EarlierMembers []string `protobuf:"bytes,2,rep,name=earlier_members,json=earlierMembers,proto3" json:"earlier_members,omitempty"`
+	CreatedMs      int64    `protobuf:"varint,3,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"` // store clock
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *PoolEnvironments) Reset() {
+	*x = PoolEnvironments{}
+	mi := &file_state_v1_members_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PoolEnvironments) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PoolEnvironments) ProtoMessage() {}
+
+func (x *PoolEnvironments) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_members_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PoolEnvironments.ProtoReflect.Descriptor instead.
+func (*PoolEnvironments) Descriptor() ([]byte, []int) {
+	return file_state_v1_members_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *PoolEnvironments) GetEnvironments() []string {
+	if x != nil {
+		return x.Environments
+	}
+	return nil
+}
+
+func (x *PoolEnvironments) GetEarlierMembers() []string {
+	if x != nil {
+		return x.EarlierMembers
+	}
+	return nil
+}
+
+func (x *PoolEnvironments) GetCreatedMs() int64 {
+	if x != nil {
+		return x.CreatedMs
+	}
+	return 0
+}
+
 var File_state_v1_members_proto protoreflect.FileDescriptor
 
 const file_state_v1_members_proto_rawDesc = "" +
@@ -179,7 +243,12 @@ const file_state_v1_members_proto_rawDesc = "" +
 	"\bno_alarm\x18\n" +
 	" \x01(\bR\anoAlarm\x12\x18\n" +
 	"\amissing\x18\v \x01(\bR\amissing\x12\x1c\n" +
-	"\tforgotten\x18\f \x01(\bR\tforgottenB\x96\x01\n" +
+	"\tforgotten\x18\f \x01(\bR\tforgotten\"~\n" +
+	"\x10PoolEnvironments\x12\"\n" +
+	"\fenvironments\x18\x01 \x03(\tR\fenvironments\x12'\n" +
+	"\x0fearlier_members\x18\x02 \x03(\tR\x0eearlierMembers\x12\x1d\n" +
+	"\n" +
+	"created_ms\x18\x03 \x01(\x03R\tcreatedMsB\x96\x01\n" +
 	"\fcom.state.v1B\fMembersProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -194,13 +263,14 @@ func file_state_v1_members_proto_rawDescGZIP() []byte {
 	return file_state_v1_members_proto_rawDescData
 }
 
-var file_state_v1_members_proto_msgTypes = make([]protoimpl.MessageInfo, 1)
+var file_state_v1_members_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
 var file_state_v1_members_proto_goTypes = []any{
-	(*MemberRecord)(nil), // 0: state.v1.MemberRecord
-	(v1.Member_Kind)(0),  // 1: controlplane.v1.Member.Kind
+	(*MemberRecord)(nil),     // 0: state.v1.MemberRecord
+	(*PoolEnvironments)(nil), // 1: state.v1.PoolEnvironments
+	(v1.Member_Kind)(0),      // 2: controlplane.v1.Member.Kind
 }
 var file_state_v1_members_proto_depIdxs = []int32{
-	1, // 0: state.v1.MemberRecord.kind:type_name -> controlplane.v1.Member.Kind
+	2, // 0: state.v1.MemberRecord.kind:type_name -> controlplane.v1.Member.Kind
 	1, // [1:1] is the sub-list for method output_type
 	1, // [1:1] is the sub-list for method input_type
 	1, // [1:1] is the sub-list for extension type_name
@@ -219,7 +289,7 @@ func file_state_v1_members_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_members_proto_rawDesc), len(file_state_v1_members_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   1,
+			NumMessages:   2,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
