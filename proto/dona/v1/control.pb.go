@@ -2282,7 +2282,11 @@ type ConfigSnapshot struct {
 	RouteWatch *RouteWatch `protobuf:"bytes,20,opt,name=route_watch,json=routeWatch,proto3" json:"route_watch,omitempty"`
 	// Outside checksum format 1, and safe to ignore. Only full frames have it, and the host sends
 	// one when it changes. Absent = there is no boundary, or the service is exempt.
-	Boundaries    *Boundaries `protobuf:"bytes,21,opt,name=boundaries,proto3" json:"boundaries,omitempty"`
+	Boundaries *Boundaries `protobuf:"bytes,21,opt,name=boundaries,proto3" json:"boundaries,omitempty"`
+	// The region in which the host has placed this caller, for Plan.region_plans. Outside checksum
+	// format 1, and safe to ignore. In a frame of any form it replaces the client's current value;
+	// absent = the region that the caller declared.
+	CallerRegion  string `protobuf:"bytes,25,opt,name=caller_region,json=callerRegion,proto3" json:"caller_region,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2462,6 +2466,13 @@ func (x *ConfigSnapshot) GetBoundaries() *Boundaries {
 		return x.Boundaries
 	}
 	return nil
+}
+
+func (x *ConfigSnapshot) GetCallerRegion() string {
+	if x != nil {
+		return x.CallerRegion
+	}
+	return ""
 }
 
 // The boundary that a snapshot was made for. The snapshot already has only the endpoints inside
@@ -11460,7 +11471,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vlistener_id\x18\t \x01(\tR\n" +
 	"listenerId\x12+\n" +
 	"\x11supports_previews\x18\n" +
-	" \x01(\bR\x10supportsPreviews\"\x90\t\n" +
+	" \x01(\bR\x10supportsPreviews\"\xb5\t\n" +
 	"\x0eConfigSnapshot\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12/\n" +
@@ -11488,7 +11499,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"routeWatch\x123\n" +
 	"\n" +
 	"boundaries\x18\x15 \x01(\v2\x13.dona.v1.BoundariesR\n" +
-	"boundaries\"O\n" +
+	"boundaries\x12#\n" +
+	"\rcaller_region\x18\x19 \x01(\tR\fcallerRegion\"O\n" +
 	"\x04Form\x12\x14\n" +
 	"\x10FORM_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tFORM_FULL\x10\x01\x12\x0e\n" +

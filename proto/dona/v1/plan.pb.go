@@ -165,7 +165,11 @@ type Plan struct {
 	// Services only. Outside checksum format 1, and safe to ignore. A caller follows the fields
 	// above if it has no zone plan, or if that gives no eligible endpoint a share. They also
 	// apply when it fails over to other zones.
-	ZonePlans     []*ZonePlan `protobuf:"bytes,10,rep,name=zone_plans,json=zonePlans,proto3" json:"zone_plans,omitempty"`
+	ZonePlans []*ZonePlan `protobuf:"bytes,10,rep,name=zone_plans,json=zonePlans,proto3" json:"zone_plans,omitempty"`
+	// Like zone_plans, but with regions in place of zones, for callers and for groups. The host adds
+	// them if the service's policy names no strategy; a plugin cannot. Outside checksum format 1,
+	// and safe to ignore.
+	RegionPlans   []*ZonePlan `protobuf:"bytes,11,rep,name=region_plans,json=regionPlans,proto3" json:"region_plans,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -266,6 +270,13 @@ func (x *Plan) GetMaxLoadPercent() uint32 {
 func (x *Plan) GetZonePlans() []*ZonePlan {
 	if x != nil {
 		return x.ZonePlans
+	}
+	return nil
+}
+
+func (x *Plan) GetRegionPlans() []*ZonePlan {
+	if x != nil {
+		return x.RegionPlans
 	}
 	return nil
 }
@@ -403,7 +414,7 @@ var File_dona_v1_plan_proto protoreflect.FileDescriptor
 
 const file_dona_v1_plan_proto_rawDesc = "" +
 	"\n" +
-	"\x12dona/v1/plan.proto\x12\adona.v1\"\x8b\x05\n" +
+	"\x12dona/v1/plan.proto\x12\adona.v1\"\xc1\x05\n" +
 	"\x04Plan\x12\x1a\n" +
 	"\bstrategy\x18\x01 \x01(\tR\bstrategy\x12\x1e\n" +
 	"\n" +
@@ -419,7 +430,8 @@ const file_dona_v1_plan_proto_rawDesc = "" +
 	"\x10max_load_percent\x18\t \x01(\rR\x0emaxLoadPercent\x120\n" +
 	"\n" +
 	"zone_plans\x18\n" +
-	" \x03(\v2\x11.dona.v1.ZonePlanR\tzonePlans\x1a:\n" +
+	" \x03(\v2\x11.dona.v1.ZonePlanR\tzonePlans\x124\n" +
+	"\fregion_plans\x18\v \x03(\v2\x11.dona.v1.ZonePlanR\vregionPlans\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1a?\n" +
@@ -501,15 +513,16 @@ var file_dona_v1_plan_proto_depIdxs = []int32{
 	7,  // 3: dona.v1.Plan.group_tiers:type_name -> dona.v1.Plan.GroupTiersEntry
 	4,  // 4: dona.v1.Plan.hash:type_name -> dona.v1.HashPolicy
 	3,  // 5: dona.v1.Plan.zone_plans:type_name -> dona.v1.ZonePlan
-	8,  // 6: dona.v1.ZonePlan.weights:type_name -> dona.v1.ZonePlan.WeightsEntry
-	9,  // 7: dona.v1.ZonePlan.group_weights:type_name -> dona.v1.ZonePlan.GroupWeightsEntry
-	10, // 8: dona.v1.ZonePlan.group_tiers:type_name -> dona.v1.ZonePlan.GroupTiersEntry
-	1,  // 9: dona.v1.HashPolicy.source:type_name -> dona.v1.HashPolicy.Source
-	10, // [10:10] is the sub-list for method output_type
-	10, // [10:10] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	3,  // 6: dona.v1.Plan.region_plans:type_name -> dona.v1.ZonePlan
+	8,  // 7: dona.v1.ZonePlan.weights:type_name -> dona.v1.ZonePlan.WeightsEntry
+	9,  // 8: dona.v1.ZonePlan.group_weights:type_name -> dona.v1.ZonePlan.GroupWeightsEntry
+	10, // 9: dona.v1.ZonePlan.group_tiers:type_name -> dona.v1.ZonePlan.GroupTiersEntry
+	1,  // 10: dona.v1.HashPolicy.source:type_name -> dona.v1.HashPolicy.Source
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_plan_proto_init() }

@@ -27,7 +27,8 @@ const (
 // svc/<service>/zones
 type CallerZones struct {
 	state         protoimpl.MessageState    `protogen:"open.v1"`
-	Zones         map[string]*EndpointCalls `protobuf:"bytes,1,rep,name=zones,proto3" json:"zones,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by the callers' zone; only requests are counted
+	Zones         map[string]*EndpointCalls `protobuf:"bytes,1,rep,name=zones,proto3" json:"zones,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`     // by the callers' zone; only requests are counted
+	Regions       map[string]*EndpointCalls `protobuf:"bytes,2,rep,name=regions,proto3" json:"regions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // likewise, by their region if it is defined
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -65,6 +66,13 @@ func (*CallerZones) Descriptor() ([]byte, []int) {
 func (x *CallerZones) GetZones() map[string]*EndpointCalls {
 	if x != nil {
 		return x.Zones
+	}
+	return nil
+}
+
+func (x *CallerZones) GetRegions() map[string]*EndpointCalls {
+	if x != nil {
+		return x.Regions
 	}
 	return nil
 }
@@ -186,11 +194,15 @@ var File_state_v1_load_proto protoreflect.FileDescriptor
 
 const file_state_v1_load_proto_rawDesc = "" +
 	"\n" +
-	"\x13state/v1/load.proto\x12\bstate.v1\x1a\x16state/v1/service.proto\"\x98\x01\n" +
+	"\x13state/v1/load.proto\x12\bstate.v1\x1a\x16state/v1/service.proto\"\xab\x02\n" +
 	"\vCallerZones\x126\n" +
-	"\x05zones\x18\x01 \x03(\v2 .state.v1.CallerZones.ZonesEntryR\x05zones\x1aQ\n" +
+	"\x05zones\x18\x01 \x03(\v2 .state.v1.CallerZones.ZonesEntryR\x05zones\x12<\n" +
+	"\aregions\x18\x02 \x03(\v2\".state.v1.CallerZones.RegionsEntryR\aregions\x1aQ\n" +
 	"\n" +
 	"ZonesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12-\n" +
+	"\x05value\x18\x02 \x01(\v2\x17.state.v1.EndpointCallsR\x05value:\x028\x01\x1aS\n" +
+	"\fRegionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12-\n" +
 	"\x05value\x18\x02 \x01(\v2\x17.state.v1.EndpointCallsR\x05value:\x028\x01\"\xbe\x01\n" +
 	"\rWorkerTraffic\x12\x19\n" +
@@ -218,25 +230,28 @@ func file_state_v1_load_proto_rawDescGZIP() []byte {
 	return file_state_v1_load_proto_rawDescData
 }
 
-var file_state_v1_load_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_state_v1_load_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_state_v1_load_proto_goTypes = []any{
 	(*CallerZones)(nil),   // 0: state.v1.CallerZones
 	(*WorkerTraffic)(nil), // 1: state.v1.WorkerTraffic
 	(*ProxyTraffic)(nil),  // 2: state.v1.ProxyTraffic
 	nil,                   // 3: state.v1.CallerZones.ZonesEntry
-	nil,                   // 4: state.v1.WorkerTraffic.ProxiesEntry
-	(*EndpointCalls)(nil), // 5: state.v1.EndpointCalls
+	nil,                   // 4: state.v1.CallerZones.RegionsEntry
+	nil,                   // 5: state.v1.WorkerTraffic.ProxiesEntry
+	(*EndpointCalls)(nil), // 6: state.v1.EndpointCalls
 }
 var file_state_v1_load_proto_depIdxs = []int32{
 	3, // 0: state.v1.CallerZones.zones:type_name -> state.v1.CallerZones.ZonesEntry
-	4, // 1: state.v1.WorkerTraffic.proxies:type_name -> state.v1.WorkerTraffic.ProxiesEntry
-	5, // 2: state.v1.CallerZones.ZonesEntry.value:type_name -> state.v1.EndpointCalls
-	2, // 3: state.v1.WorkerTraffic.ProxiesEntry.value:type_name -> state.v1.ProxyTraffic
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	4, // 1: state.v1.CallerZones.regions:type_name -> state.v1.CallerZones.RegionsEntry
+	5, // 2: state.v1.WorkerTraffic.proxies:type_name -> state.v1.WorkerTraffic.ProxiesEntry
+	6, // 3: state.v1.CallerZones.ZonesEntry.value:type_name -> state.v1.EndpointCalls
+	6, // 4: state.v1.CallerZones.RegionsEntry.value:type_name -> state.v1.EndpointCalls
+	2, // 5: state.v1.WorkerTraffic.ProxiesEntry.value:type_name -> state.v1.ProxyTraffic
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_load_proto_init() }
@@ -251,7 +266,7 @@ func file_state_v1_load_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_load_proto_rawDesc), len(file_state_v1_load_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
