@@ -30,7 +30,8 @@ type ApplyRequest struct {
 	Supersede         bool                   `protobuf:"varint,5,opt,name=supersede,proto3" json:"supersede,omitempty"`                                                                                                                   // replace an active rollout of another variant
 	Retry             bool                   `protobuf:"varint,6,opt,name=retry,proto3" json:"retry,omitempty"`                                                                                                                           // start a variant again after an abort, or after its quarantine was lifted
 	Enable            []string               `protobuf:"bytes,7,rep,name=enable,proto3" json:"enable,omitempty"`                                                                                                                          // "SERVICE/FLAG" of each disabled flag that the files may enable or prune
-	Force             bool                   `protobuf:"varint,8,opt,name=force,proto3" json:"force,omitempty"`                                                                                                                           // change regions even if that cuts off or releases callers, and let prune remove a residency or sharing rule
+	Force             bool                   `protobuf:"varint,8,opt,name=force,proto3" json:"force,omitempty"`                                                                                                                           // change the regions even if that cuts off callers
+	ReleaseCallers    bool                   `protobuf:"varint,9,opt,name=release_callers,json=releaseCallers,proto3" json:"release_callers,omitempty"`                                                                                   // change the regions even if that releases callers, and let prune loosen a residency, ingress or sharing rule
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -117,6 +118,13 @@ func (x *ApplyRequest) GetEnable() []string {
 func (x *ApplyRequest) GetForce() bool {
 	if x != nil {
 		return x.Force
+	}
+	return false
+}
+
+func (x *ApplyRequest) GetReleaseCallers() bool {
+	if x != nil {
+		return x.ReleaseCallers
 	}
 	return false
 }
@@ -609,7 +617,7 @@ var File_dona_v1_apply_proto protoreflect.FileDescriptor
 
 const file_dona_v1_apply_proto_rawDesc = "" +
 	"\n" +
-	"\x13dona/v1/apply.proto\x12\adona.v1\x1a\x15dona/v1/regions.proto\"\xed\x02\n" +
+	"\x13dona/v1/apply.proto\x12\adona.v1\x1a\x15dona/v1/regions.proto\"\x96\x03\n" +
 	"\fApplyRequest\x12*\n" +
 	"\x05files\x18\x01 \x03(\v2\x14.dona.v1.ServiceFileR\x05files\x12\x14\n" +
 	"\x05prune\x18\x02 \x01(\bR\x05prune\x12\x16\n" +
@@ -618,7 +626,8 @@ const file_dona_v1_apply_proto_rawDesc = "" +
 	"\tsupersede\x18\x05 \x01(\bR\tsupersede\x12\x14\n" +
 	"\x05retry\x18\x06 \x01(\bR\x05retry\x12\x16\n" +
 	"\x06enable\x18\a \x03(\tR\x06enable\x12\x14\n" +
-	"\x05force\x18\b \x01(\bR\x05force\x1aD\n" +
+	"\x05force\x18\b \x01(\bR\x05force\x12'\n" +
+	"\x0frelease_callers\x18\t \x01(\bR\x0ereleaseCallers\x1aD\n" +
 	"\x16ExpectedRevisionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcd\x01\n" +
