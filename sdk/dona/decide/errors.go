@@ -1,8 +1,11 @@
 package decide
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // DeniedError means that data residency rules exclude every endpoint. Requests share the value,
@@ -15,10 +18,37 @@ type DeniedError struct {
 	Ingress   []string // regions of the ingress rule; empty = any
 	Allowed   []string // regions that all three lists allow
 	Boundary  string   // the caller's boundary, to which Policy is restricted; empty = none
+	// Unplaced means that a boundary exists, and the host cannot tell which one the caller is in.
+	// Only Service is then set.
+	Unplaced bool
+
+	doubt string // why the caller is unplaced, and the fix
 }
 
-// Error names the regions that would have been allowed.
+// unplacedError returns nil unless a snapshot was made for a caller that cannot be placed.
+func unplacedError(s *donav1.ConfigSnapshot, region string) *DeniedError {
+	if !s.GetBoundaries().GetUnplaced() {
+		return nil
+	}
+	const declare = "with --region, or WithCaller in the SDK"
+	e := &DeniedError{Service: s.GetService(), Unplaced: true}
+	_, defined := s.GetBoundaries().GetByRegion()[region]
+	switch {
+	case region == "":
+		e.doubt = "declares no region: set one " + declare + ", or add its network with dona region set"
+	case defined:
+		e.doubt = fmt.Sprintf("declares region %s, but connects from the network of another boundary: correct the region %s, or the networks with dona region set", region, declare)
+	default:
+		e.doubt = fmt.Sprintf("declares region %s, which is not defined: correct the name %s, or run dona region set %[1]s", region, declare)
+	}
+	return e
+}
+
+// Error names the regions that would have been allowed, or how to place the caller.
 func (e *DeniedError) Error() string {
+	if e.Unplaced {
+		return fmt.Sprintf("residency: no endpoint of service %s, because a boundary exists and the caller %s", e.Service, cmp.Or(e.doubt, "cannot be placed"))
+	}
 	if e.Boundary != "" {
 		return e.regions() + "; the caller is inside boundary " + e.Boundary
 	}

@@ -44,9 +44,11 @@ type Program struct {
 	keys        *bucket.Table   // weights first, then flags
 	policy      []string
 	ruleID      string
-	boundary    string // the caller's, if it restricts this snapshot
+	boundary    string       // the caller's, if it restricts this snapshot
+	unplaced    *DeniedError // nil unless the host cannot place the caller
 	plan        *donav1.Plan
-	zone        string                   // the caller's; may be empty
+	zone        string                   // the caller's, or its region with byRegion; may be empty
+	byRegion    bool                     // the zones of the plan are regions
 	hash        donav1.HashPolicy_Source // of the plan; unspecified = it does not hash
 	hashName    string                   // of the attribute
 	timed       bool                     // the plan chooses by how long calls took
@@ -93,12 +95,24 @@ func Compile(s *donav1.ConfigSnapshot, loads *plan.Loads) (*Program, error) {
 
 // CompileForZone is like [Compile] for a caller in a zone, which may have a plan of its own.
 func CompileForZone(s *donav1.ConfigSnapshot, loads *plan.Loads, zone string) (*Program, error) {
+	return CompileFor(s, loads, Caller{Zone: zone})
+}
+
+// Caller is where a client declares that it runs. Both fields may be empty.
+type Caller struct {
+	Region string
+	Zone   string
+}
+
+// CompileFor is like [Compile] for a caller whose region or zone may have a plan of its own.
+func CompileFor(s *donav1.ConfigSnapshot, loads *plan.Loads, caller Caller) (*Program, error) {
 	if loads == nil {
 		loads = &plan.Loads{}
 	}
 	if err := plan.Check(s.GetPlan()); err != nil {
 		return nil, err
 	}
+	region := cmp.Or(s.GetCallerRegion(), caller.Region)
 	p := &Program{
 		service:    s.GetService(),
 		version:    s.GetVersion(),
@@ -106,10 +120,14 @@ func CompileForZone(s *donav1.ConfigSnapshot, loads *plan.Loads, zone string) (*
 		policy:     slices.Clone(s.GetResidency().GetAllowedRegions()),
 		ruleID:     s.GetResidency().GetRuleId(),
 		boundary:   s.GetBoundaries().GetCaller(),
+		unplaced:   unplacedError(s, region),
 		plan:       s.GetPlan(),
-		zone:       zone,
+		zone:       caller.Zone,
 		resort:     s.GetLastResort(),
 		values:     map[string]uint32{},
+	}
+	if regional := plan.ByRegion(p.plan); regional != nil {
+		p.plan, p.zone, p.byRegion = regional, region, true
 	}
 	switch p.plan.GetAlgorithm() {
 	case donav1.Algorithm_ALGORITHM_CONSISTENT_HASH:
@@ -310,6 +328,9 @@ func (p *Program) newPool(by *donav1.Plan, members []int32) *pool {
 	for i, m := range members {
 		e, d := &p.endpoints[m], &p.details[m]
 		candidates[i] = plan.Candidate{ID: e.ID, Group: e.Zone, Weight: max(d.weight, 1), Load: d.load}
+		if p.byRegion {
+			candidates[i].Group = e.Region
+		}
 		if e.Variant != variant {
 			variant = ""
 		}

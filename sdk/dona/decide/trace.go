@@ -19,6 +19,8 @@ type Trace struct {
 	Result  Explanation
 	// FlagsOnly means that the service has value flags, but no endpoints, weights or routing flags.
 	FlagsOnly bool
+	// Unplaced means that the host withholds the endpoints; see [DeniedError].
+	Unplaced bool
 }
 
 // Stage is one stage of a decision.
@@ -54,8 +56,8 @@ func Explain(s *donav1.ConfigSnapshot, req Request) (*Trace, error) {
 // Explain is Decide with a trace. It moves a round robin by one turn, as a
 // decision does.
 func (p *Program) Explain(req Request) *Trace {
-	t := &Trace{Service: p.service, Version: p.version}
-	t.FlagsOnly = len(p.flags) > 0 && len(p.endpoints)+len(p.weights)+p.routing == 0
+	t := &Trace{Service: p.service, Version: p.version, Unplaced: p.unplaced != nil}
+	t.FlagsOnly = !t.Unplaced && len(p.flags) > 0 && len(p.endpoints)+len(p.weights)+p.routing == 0
 	var res Result
 	p.decide(&req, &res, t)
 	t.Result = Explanation{Kind: res.Kind, Reason: res.Reason, Flag: p.Flag(res.Flag)}
@@ -73,6 +75,10 @@ func (t *Trace) add(name, result string, detail ...string) {
 }
 
 func (t *Trace) residency(p *Program, v *View) {
+	if t.Unplaced {
+		t.add("residency", "the caller cannot be placed, so it gets no endpoint")
+		return
+	}
 	var detail []string
 	if p.boundary != "" {
 		detail = append(detail, "the caller is inside boundary "+p.boundary)
@@ -256,7 +262,7 @@ func (t *Trace) picked(p *Program, from *pool, key uint64, endpoint int32) {
 	}
 	details := []string{detail}
 	if p.zone != "" {
-		details = append(details, zoneDetail(p.zone, from.zoned))
+		details = append(details, p.zoneDetail(from.zoned))
 	}
 	if endpoint < 0 {
 		t.add("pick", "none left", details...)
@@ -266,15 +272,19 @@ func (t *Trace) picked(p *Program, from *pool, key uint64, endpoint int32) {
 	t.add("pick", e.ID+" at "+e.Address, details...)
 }
 
-func zoneDetail(zone string, zoned *donav1.Plan) string {
+func (p *Program) zoneDetail(zoned *donav1.Plan) string {
+	place := "zone " + p.zone
+	if p.byRegion {
+		place = "region " + p.zone
+	}
 	if zoned == nil {
-		return "no plan for callers in zone " + zone
+		return "no plan for callers in " + place
 	}
 	var total float64
 	for _, share := range zoned.GroupWeights {
 		total += float64(share)
 	}
-	line := "plan for callers in zone " + zone
+	line := "plan for callers in " + place
 	for _, group := range slices.Sorted(maps.Keys(zoned.GroupWeights)) {
 		line += fmt.Sprintf(", %.1f%% to %q", 100*float64(zoned.GroupWeights[group])/total, group)
 	}

@@ -200,7 +200,9 @@ func (p *Program) Sampling(res *Result) (key uint64, share uint16) {
 func (p *Program) prepareErrors(v *View) {
 	unavailable := func(why string) error { return &UnavailableError{Service: p.service, Why: why} }
 	v.nothing = refusal{KindUnavailable, unavailable("no endpoint is accepting requests")}
-	if v.constrained {
+	if p.unplaced != nil {
+		v.nothing = refusal{KindDenied, p.unplaced}
+	} else if v.constrained {
 		v.nothing = refusal{KindDenied, &DeniedError{Service: p.service, Policy: p.policy, RuleID: p.ruleID,
 			Requested: v.requested, Ingress: v.ingress, Allowed: v.allowed, Boundary: p.boundary}}
 	}

@@ -27,6 +27,18 @@ func ForZone(p *donav1.Plan, zone, variant string) *donav1.Plan {
 	}
 }
 
+// ByRegion returns a plan whose zone plans are p's region plans, or nil if p has none. To execute
+// it, use regions in place of the zones of the caller and the candidates.
+func ByRegion(p *donav1.Plan) *donav1.Plan {
+	if len(p.GetRegionPlans()) == 0 {
+		return nil
+	}
+	return &donav1.Plan{
+		Strategy: p.Strategy, Algorithm: p.Algorithm, Hash: p.Hash, Choices: p.Choices, MaxLoadPercent: p.MaxLoadPercent,
+		ZonePlans: p.RegionPlans,
+	}
+}
+
 // NewForZone is like [New] for a caller in a zone. It picks by the plan that [ForZone]
 // returns, and fails over to the other zones by p. If the zone's plan gives no candidate a
 // share, p applies alone.
