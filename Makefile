@@ -152,9 +152,9 @@ precompile:
 faults: test-long ## alias for test-long
 
 .PHONY: soak
-soak: ## run the whole system under random faults; accepts SEED, RUNS, PARALLEL and COMMIT
+soak: ## run the whole system under random faults; accepts SEED, RUNS, ONLY, PARALLEL and COMMIT
 	@.ci/install redis-server redis-sentinel
-	@.ci/soak '$(COMMIT)' -seed $(or $(SEED),0) -runs $(or $(RUNS),1) -parallel $(or $(PARALLEL),4)
+	@.ci/soak '$(COMMIT)' -seed $(or $(SEED),0) -runs $(or $(RUNS),1) -only '$(ONLY)' -parallel $(or $(PARALLEL),4)
 
 .PHONY: soak-ci
 soak-ci: ## run the soak test with fixed seeds that have every kind of action

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -31,6 +32,7 @@ type Relay struct {
 	changed  chan struct{}   // closed when current changes
 	epoch    context.Context // of the open connections
 	endEpoch context.CancelFunc
+	source   net.Addr // of connections to the target; nil = any
 }
 
 // Relay starts a relay to target, which runs until the test ends.
@@ -68,6 +70,13 @@ func (r *Relay) Impair(requests, responses Impairment) {
 	r.changed = make(chan struct{})
 }
 
+// DialFrom makes the target see new connections come from another loopback address. It requires Linux.
+func (r *Relay) DialFrom(ip netip.Addr) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.source = net.TCPAddrFromAddrPort(netip.AddrPortFrom(ip, 0))
+}
+
 // Disconnect resets the open connections, idle ones too.
 func (r *Relay) Disconnect() {
 	r.mu.Lock()
@@ -81,9 +90,10 @@ func (r *Relay) serve(ctx context.Context, client *net.TCPConn) {
 	defer abort()
 	r.mu.Lock()
 	forget := context.AfterFunc(r.epoch, abort)
+	dialer := net.Dialer{LocalAddr: r.source}
 	r.mu.Unlock()
 	defer forget()
-	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", r.target)
+	conn, err := dialer.DialContext(ctx, "tcp", r.target)
 	if err != nil {
 		r.await(ctx, 1, segment{sent: time.Now()}) // the refusal is a response
 		reset(client)

@@ -92,12 +92,18 @@ type deployment struct {
 	recovered atomic.Bool  // hosts, endpoints and identities have converged
 }
 
-func deploy(t *testing.T, programs string, s scenario) *deployment {
+// newDeployment starts only the store and the hosts.
+func newDeployment(t *testing.T, programs string, s scenario) *deployment {
 	d := &deployment{
 		t: t, scenario: s, history: newHistory(s),
 		processes: map[string]*systest.Process{}, links: map[string][]*systest.Relay{}, addresses: map[string]string{},
 	}
 	d.startCluster(systest.New(t, programs))
+	return d
+}
+
+func deploy(t *testing.T, programs string, s scenario) *deployment {
+	d := newDeployment(t, programs, s)
 	d.addLink("operator", d.Operator)
 	d.keys = d.readKeys()
 	if s.hasBoundary() {

@@ -90,7 +90,7 @@ func forward(r *http.Request, services *http.Client) (status int, body string, e
 	if err != nil {
 		return 0, "", err
 	}
-	url := "http://" + strings.TrimSuffix(r.Host, ".test") + "/"
+	url := "http://" + strings.TrimSuffix(r.Host, ".test") + r.URL.RequestURI()
 	return call(r.Context(), services, r.Method, url, "", bytes.NewReader(content))
 }
 

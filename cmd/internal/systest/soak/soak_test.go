@@ -2,7 +2,8 @@
 
 // Package soak tests the availability, safety and recovery guarantees. It runs a whole
 // deployment under faults and an operator's actions, both drawn from a seed, while an observer
-// that uses no Dodona code on the request path records what happens. Run it with make soak.
+// that uses no Dodona code on the request path records what happens. A second scenario, in the
+// files rules_*, tests that no loss or restart loosens a rule. Run both with make soak.
 package soak
 
 import (
@@ -27,6 +28,7 @@ import (
 var (
 	firstSeed = flag.String("seed", "0", "first seed, or several with commas; 0 is random, and cover selects seeds that have every kind of action")
 	runs      = flag.Uint64("runs", 0, "number of consecutive seeds")
+	only      = flag.String("only", "", "run only this scenario: faults or rules")
 	listOnly  = flag.Bool("scenarios", false, "print the scenarios without running them")
 )
 
@@ -41,9 +43,9 @@ func TestMain(m *testing.M) {
 // coveringSeeds have every action and operation between them, sites with and without bake, and a boundary.
 var coveringSeeds = []uint64{70, 921, 1943, 2015, 3078, 3086, 3557, 3884, 4676, 5899, 10087, 52696, 100571}
 
-func selectedSeeds() (seeds []uint64, err error) {
+func selectedSeeds(covering []uint64) (seeds []uint64, err error) {
 	if *firstSeed == "cover" {
-		return coveringSeeds, nil
+		return covering, nil
 	}
 	for text := range strings.SplitSeq(*firstSeed, ",") {
 		first, err := strconv.ParseUint(text, 10, 64)
@@ -87,11 +89,11 @@ func TestSoak(t *testing.T) {
 	if *runs == 0 {
 		t.Skip("soak test (run make soak)")
 	}
-	seeds, err := selectedSeeds()
+	trials, err := selectedTrials()
 	systest.Must(t, err)
 	if *listOnly {
-		for _, seed := range seeds {
-			fmt.Println(newScenario(seed))
+		for _, each := range trials {
+			fmt.Println(each.scenario)
 		}
 		return
 	}
@@ -100,20 +102,52 @@ func TestSoak(t *testing.T) {
 	// get too small a share of a busy machine and delay every store call.
 	runtime.GOMAXPROCS(max(runtime.GOMAXPROCS(0), 12))
 	t.Cleanup(func() {
-		fmt.Printf("in total, judged %d of %d requests; starvation excused %d\n", totals.judged.Load(), totals.requests.Load(), totals.starved.Load())
+		if totals.requests.Load() > 0 {
+			fmt.Printf("under faults, judged %d of %d requests; starvation excused %d\n", totals.judged.Load(), totals.requests.Load(), totals.starved.Load())
+		}
 	})
-	for _, seed := range seeds {
-		s := newScenario(seed)
-		t.Run(fmt.Sprint(s.seed), func(t *testing.T) {
+	for _, each := range trials {
+		t.Run(each.name, func(t *testing.T) {
 			t.Parallel()
 			begin := time.Now()
 			defer func() {
 				result := map[bool]string{false: "ok  ", true: "FAIL"}[t.Failed()]
-				fmt.Printf("%s %3.0fs %s\n", result, time.Since(begin).Seconds(), s)
+				headline, _, _ := strings.Cut(each.scenario.String(), "\n")
+				fmt.Printf("%s %3.0fs %s\n", result, time.Since(begin).Seconds(), headline)
 			}()
-			run(t, dir, s)
+			each.run(t, dir)
 		})
 	}
+}
+
+// trial is one seed of one scenario.
+type trial struct {
+	name     string
+	scenario fmt.Stringer
+	run      func(t *testing.T, programs string)
+}
+
+func selectedTrials() (trials []trial, err error) {
+	if !slices.Contains([]string{"", "faults", "rules"}, *only) {
+		return nil, fmt.Errorf("the scenario must be faults or rules, got %q", *only)
+	}
+	faultSeeds, err := selectedSeeds(coveringSeeds)
+	if err != nil {
+		return nil, err
+	}
+	for _, seed := range faultSeeds {
+		s := newScenario(seed)
+		trials = append(trials, trial{fmt.Sprint("faults-", seed), s, func(t *testing.T, programs string) { run(t, programs, s) }})
+	}
+	ruleSeeds, err := selectedSeeds(coveringRuleSeeds)
+	if err != nil {
+		return nil, err
+	}
+	for _, seed := range ruleSeeds {
+		s := newRulesScenario(seed)
+		trials = append(trials, trial{fmt.Sprint("rules-", seed), s, func(t *testing.T, programs string) { runRules(t, programs, s) }})
+	}
+	return slices.DeleteFunc(trials, func(each trial) bool { return !strings.HasPrefix(each.name, *only) }), nil
 }
 
 func run(t *testing.T, dir string, s scenario) {
@@ -161,18 +195,23 @@ var totals struct{ requests, judged, starved atomic.Int64 }
 
 // report judges the history, which must be complete.
 func (d *deployment) report() {
-	t, s := d.t, d.scenario
+	s := d.scenario
 	verdict := d.history.judge()
 	fmt.Printf("seed %d: judged %d of %d requests; excused: %v\n", s.seed, verdict.judged, verdict.requests, verdict.excused)
 	totals.requests.Add(int64(verdict.requests))
 	totals.judged.Add(int64(verdict.judged))
 	totals.starved.Add(int64(verdict.excused[starvedExcuse]))
-	if len(verdict.violations) == 0 {
-		t.Log(d.history.timeline())
+	d.reportViolations(s, verdict, "faults")
+}
+
+// reportViolations fails the test if there are any. name selects the scenario in make soak.
+func (d *deployment) reportViolations(s fmt.Stringer, v verdict, name string) {
+	if len(v.violations) == 0 {
+		d.t.Log(d.history.timeline())
 		return
 	}
-	report := fmt.Sprintf("%s\n\n%s\n\nTimeline:\n%s", s, strings.Join(verdict.summary(), "\n"), d.history.timeline())
+	report := fmt.Sprintf("%s\n\n%s\n\nTimeline:\n%s", s, strings.Join(v.summary(), "\n"), d.history.timeline())
 	d.Write("report.txt", report)
 	d.Write("requests.txt", d.history.requestLog())
-	t.Errorf("%s\nRepeat it with: make soak SEED=%d", report, s.seed)
+	d.t.Errorf("%s\nRepeat it with: make soak ONLY=%s SEED=%d", report, name, d.scenario.seed)
 }
