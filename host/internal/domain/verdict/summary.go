@@ -17,6 +17,7 @@ import (
 type Summary struct {
 	comparison.Assessment
 	Accepted []string `json:"accepted,omitempty"` // differences that are not compared
+	Warm     bool     `json:"warm,omitempty"`     // the canary's cold start is over
 	// WorstRoutes names the route on which stable has each symptom most often.
 	WorstRoutes map[string]string `json:"worst_routes,omitempty"`
 	// FailingRoute describes a route that keeps giving several users server errors, and works on stable.
@@ -41,6 +42,7 @@ func (s *Summary) Quote(detail string, passed bool) {
 func Summarize(req *pluginv1.EvaluateRequest, passed bool) Summary {
 	c := req.GetComparison()
 	s := Summary{Accepted: c.GetAccepted(), WorstRoutes: worstRoutes(c), MostlyFailed: mostlyFailed(c.GetAll()) || mostlyFailed(c.GetUnidentified())}
+	s.Warm = !c.GetCold()
 	if passed {
 		s.Assessment = comparison.Measure(c, req.GetStableVariant())
 	} else {

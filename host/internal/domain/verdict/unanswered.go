@@ -17,6 +17,11 @@ import (
 // service's usual slow calls do not hold a step.
 const minPatience = 50 * time.Millisecond
 
+// coldPatience replaces a shorter patience for the calls of a cold start, in which a slow canary makes its
+// callers hedge. Calls that are abandoned sooner then only hold the step, until the canary is warm.
+// It is below 1 s, which is a common deadline.
+const coldPatience = 800 * time.Millisecond
+
 // maxIsolatedRate is the highest rate at which a step's abandoned calls can be isolated ones. One or
 // two of them then stop counting after a minute, so that they cannot hold a step whose error limit is zero.
 const maxIsolatedRate = 0.01
@@ -36,6 +41,14 @@ func (in *Input) waits() waits {
 	slowest := max(tally.Latency(baseline, 99.9), tally.Latency(own, 99.9*(1-tally.Failures(own).Value())))
 	overdue := slowest * 5 / 4
 	return waits{patience: max(minPatience, 3*typical), overdue: overdue, hung: max(overdue, in.Plan.hangAfter())}
+}
+
+// excusingColdStart returns the waits for a period that includes the canary's cold start.
+func (in *Input) excusingColdStart(w waits, includesColdStart bool) waits {
+	if includesColdStart && in.Plan.comparisonDecides() && in.Plan.noErrorLimit {
+		w.patience = max(w.patience, coldPatience)
+	}
+	return w
 }
 
 func (w waits) abandoned(h *statev1.Histogram) tally.Rate {
@@ -119,8 +132,10 @@ func (in *Input) unansweredCalls() (Check, bool) {
 		}
 		return c, true
 	}
+	cold := !in.Comparison.Warm
+	short, long := in.excusingColdStart(w, cold), in.excusingColdStart(w, cold || in.Step == 0)
 	if !in.starvesStable() && !in.mayHaveStalled(w, limit) {
-		periods := []tally.Rates{in.unansweredInStep(w, w.hung), t.Late.rates(w.abandoned), t.Last10.rates(w.abandoned), t.Last60.rates(w.abandoned)}
+		periods := []tally.Rates{in.unansweredInStep(long, w.hung), t.Late.rates(long.abandoned), t.Last10.rates(short.abandoned), t.Last60.rates(long.abandoned)}
 		if in.Pause.GetCount() > 0 { // in a pause, only the canary's longest calls end
 			periods = periods[:1]
 		}
@@ -132,7 +147,8 @@ func (in *Input) unansweredCalls() (Check, bool) {
 	}
 
 	stable := w.abandoned(in.baseline()).Plus(allBad(stableOverdue))
-	step := in.unansweredInStep(w, w.overdue).Canary.Plus(w.abandoned(t.Late.Canary))
+	holding := in.excusingColdStart(w, !cold && in.Step == 0)
+	step := in.unansweredInStep(holding, w.overdue).Canary.Plus(holding.abandoned(t.Late.Canary))
 	if in.isolated(w, step) {
 		step.Bad = 0
 	}

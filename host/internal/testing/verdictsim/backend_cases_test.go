@@ -35,6 +35,7 @@ func TestBackendVerdicts(t *testing.T) {
 	var (
 		http3s, http10s = calledOver(overHTTP, 3*time.Second), calledOver(overHTTP, 10*time.Second)
 		grpc5s, xds     = calledOver(overGRPC, 5*time.Second), calledOver(overXDS, 5*time.Second)
+		impatient       = calledOver(overHTTP, 200*time.Millisecond)
 
 		slowService = func(p *backendPlan) { p.median = 180 * time.Millisecond }
 		stickyProxy = func(p *backendPlan) { p.affinity = ignoredCookies }
@@ -42,6 +43,7 @@ func TestBackendVerdicts(t *testing.T) {
 		noTraffic   = func(p *backendPlan) { p.rate = 0 }
 		bothHang    = func(p *backendPlan) { p.event = backendEvent{kind: sharedHangs, size: 0.03} }
 		hedged      = func(p *backendPlan) { p.hedgeAfter = 55 * time.Millisecond }
+		startsCold  = func(p *backendPlan) { p.event = backendEvent{kind: coldStart, size: 20, duration: 40 * time.Second} }
 		closedTabs  = func(p *backendPlan) { p.closedTabs = 0.05 }
 		longPolls   = func(p *backendPlan) { p.longPolls = 0.2 }
 		aBitSlower  = func(p *backendPlan) { p.event = backendEvent{kind: slightlySlower, size: 1.2} }
@@ -61,6 +63,7 @@ func TestBackendVerdicts(t *testing.T) {
 		{name: "2% return 500", seed: 1, plan: plainBackend(errorsOf(0.02)), want: rolledBack},
 		{name: "3% hang and callers wait 3 s", seed: 2, plan: plainBackend(defect{kind: hangs, share: 0.03}, http3s), want: rolledBack},
 		{name: "5% hang and callers wait 10 s", seed: 3, plan: plainBackend(defect{kind: hangs, share: 0.05}, http10s), want: rolledBack},
+		{name: "30% hang and callers wait 200 ms", seed: 25, plan: plainBackend(defect{kind: hangs, share: 0.3}, impatient), want: rolledBack, peak: 5},
 		{name: "gRPC calls hang under load", seed: 4, plan: plainBackend(defect{kind: hangsUnderLoad, share: 0.3, load: 22.0 / 30}, grpc5s), want: rolledBack},
 		{name: "gRPC calls fail under load", seed: 5, plan: plainBackend(defect{kind: errorsUnderLoad, share: 0.3, load: 22.0 / 30}, grpc5s), want: rolledBack},
 
@@ -82,6 +85,7 @@ func TestBackendVerdicts(t *testing.T) {
 		{name: "both versions hang equally", seed: 18, plan: plainBackend(defect{}, bothHang, http3s), want: promoted},
 		{name: "both versions miss gRPC deadlines equally", seed: 19, plan: plainBackend(defect{}, bothHang, grpc5s), want: promoted},
 		{name: "hedged calls to a slightly slower version", seed: 20, plan: plainBackend(defect{}, hedged, aBitSlower, grpc5s), want: promoted},
+		{name: "hedged calls in a cold start", seed: 24, plan: plainBackend(defect{}, hedged, startsCold, http3s), want: promoted},
 		{name: "closed tabs", seed: 21, plan: plainBackend(defect{}, closedTabs), want: promoted},
 		{name: "long polls", seed: 22, plan: plainBackend(defect{}, longPolls, http3s), want: promoted},
 		{name: "one client is refused", seed: 23, plan: plainBackend(defect{kind: customerRefused, share: 1}, withLargeCustomer), want: promoted},
