@@ -29,8 +29,9 @@ const (
 	quickSteps = "dodona/rollout={step: 1s, steps: [100]}"
 	longStep   = "dodona/rollout={step: 1h, steps: [20, 100]}"
 
-	faultHeader = "X-Fails-On"
-	storeUsers  = 12
+	faultHeader    = "X-Fails-On"
+	conflictHeader = "X-Conflicts"
+	storeUsers     = 12
 )
 
 var (
@@ -47,7 +48,7 @@ var commandRows = map[string]func(store){
 	"canary-paused": func(s store) {
 		s.startCanaryOf("v2")
 		s.run(s.kubectl("rollout pause deployment web"))
-		s.breakOrders("v2", 1)
+		s.breakOneOrder()
 		s.runOffered(s.awaitIncident(), goBack)
 		s.expectReturnToV1("RouteSuspected Skipped Started")
 	},
@@ -86,7 +87,7 @@ var commandRows = map[string]func(store){
 	"two-releases": func(s store) {
 		s.promoteV2()
 		s.startCanaryOf("v3")
-		s.breakOrders("v2", storeUsers)
+		s.breakOrders("v2")
 		s.runOffered(s.awaitIncident(), goBack)
 		s.expectReturnToV1("Promoted RouteSuspected Skipped Started Started")
 	},
@@ -102,7 +103,7 @@ var commandRows = map[string]func(store){
 		s.awaitEvents("Promoted RolledBack RouteSuspected Skipped Started Started")
 	},
 	"rollback": func(s store) {
-		s.breakOrders("v2", storeUsers)
+		s.breakOrders("v2")
 		s.startCanaryOf("v2")
 		message := s.awaitEvent("Dodona rolled back")
 		s.expectHeadline(message)
@@ -177,8 +178,11 @@ func (a app) serveStore() {
 	a.check(err)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		tag, _ := a.kubelet.tags.Load(r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr).IP.String())
-		if tag == r.Header.Get(faultHeader) {
+		switch {
+		case tag == r.Header.Get(faultHeader):
 			w.WriteHeader(http.StatusInternalServerError)
+		case r.Header.Get(conflictHeader) != "":
+			w.WriteHeader(http.StatusConflict)
 		}
 		_, _ = fmt.Fprint(w, tag)
 	})}
@@ -191,6 +195,7 @@ type fault struct {
 	tag        string
 	users      int
 	everywhere bool
+	conflicts  bool // the other versions return 409 for those requests
 }
 
 // A store is an app whose requests all pass a proxy.
@@ -232,6 +237,9 @@ func (s store) get(user int, path string) string {
 	req.Header.Set("X-Forwarded-For", fmt.Sprint("192.0.2.", user+1))
 	if f := s.fault.Load(); user < f.users && (f.everywhere || path == "/orders") {
 		req.Header.Set(faultHeader, f.tag)
+		if f.conflicts {
+			req.Header.Set(conflictHeader, "true")
+		}
 	}
 	resp, err := visitor.Do(req)
 	if err != nil {
@@ -243,8 +251,15 @@ func (s store) get(user int, path string) string {
 }
 
 // breakOrders also makes the first user keep trying.
-func (s store) breakOrders(tag string, users int) {
-	s.fault.Store(&fault{tag: tag, users: users})
+func (s store) breakOrders(tag string) {
+	s.fault.Store(&fault{tag: tag, users: storeUsers})
+	s.repeat(3, func(int) string { return s.get(0, "/orders") })
+}
+
+// breakOneOrder makes v2 fail one user, whose request does not work on v1 either. That proves
+// nothing, so a canary continues with a warning.
+func (s store) breakOneOrder() {
+	s.fault.Store(&fault{tag: "v2", users: 1, conflicts: true})
 	s.repeat(3, func(int) string { return s.get(0, "/orders") })
 }
 
@@ -261,10 +276,9 @@ func (s store) promoteV2() {
 	s.awaitComplete("v2")
 }
 
-// One user's failures are no proof, so the canary continues.
 func (s store) warnDuringCanary() string {
 	s.startCanaryOf("v2")
-	s.breakOrders("v2", 1)
+	s.breakOneOrder()
 	message := s.awaitIncident()
 	s.awaitCondition("Dodona is analyzing", "Dodona reports a warning: GET /")
 	return message
@@ -277,14 +291,14 @@ func (s store) warnWithOldPods() string {
 	s.freeze(true)
 	s.runOffered(approval, "to continue, run: ")
 	s.awaitPods("v1 3/3, v2 1/2")
-	s.breakOrders("v2", storeUsers)
+	s.breakOrders("v2")
 	return s.awaitIncident()
 }
 
 func (s store) warnAfterPromotion() string {
 	s.promoteV2()
 	s.awaitCondition("ReplicaSet", "successfully progressed")
-	s.breakOrders("v2", storeUsers)
+	s.breakOrders("v2")
 	message := s.awaitIncident()
 	s.awaitCondition("ReplicaSet", "GET /orders")
 	return message
@@ -337,6 +351,7 @@ func (s store) runOffered(message, phrase string) {
 func (s store) expectReturnToV1(events string) {
 	s.Helper()
 	s.awaitComplete("v1")
+	s.fault.Store(&fault{tag: "v2", users: storeUsers})
 	s.await("the route to work", func() (bool, any) {
 		got := s.get(0, "/orders")
 		return got == "200:v1", got
