@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"net/netip"
 
 	"google.golang.org/protobuf/types/known/structpb"
 
@@ -33,16 +32,17 @@ func (s *insightsServer) Explain(ctx context.Context, req *donav1.ExplainRequest
 	if err != nil {
 		return nil, err
 	}
-	current := built.ForCaller(req.CallerRegion, netip.Addr{})
-	program, err := decide.Compile(current.Config, nil)
+	current := built.ForRegion(req.CallerRegion)
+	program, err := decide.CompileFor(current.Config, nil, decide.Caller{Region: req.CallerRegion})
 	if err != nil {
 		return nil, err
 	}
-	reply := &donav1.ExplainReply{Version: current.Config.Version, CallerRegion: req.CallerRegion, Boundary: current.Config.Boundaries.GetCaller()}
+	reply := &donav1.ExplainReply{Version: current.Config.Version, CallerRegion: req.CallerRegion, Boundary: current.Boundary()}
 	if req.Flag != "" {
 		return reply, explainFlag(reply, program, req.Flag, request)
 	}
 	trace := program.Explain(request)
+	reply.Unplaced = trace.Unplaced
 	if trace.FlagsOnly {
 		return reply, explainValueFlags(ctx, reply, program, current.Config.Flags, request)
 	}

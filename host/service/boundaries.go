@@ -21,7 +21,8 @@ import (
 
 // Each boundary has its own view of a service's snapshot. A view is a complete snapshot whose
 // residency policy is the boundary, so clients of every release enforce it. Failover and the last
-// resort are worked out within the view, from the endpoints that are left.
+// resort are worked out within the view, from the endpoints that are left. The callers that cannot
+// be placed have a view too, with the flags and no endpoint.
 
 // addViews derives the views of a snapshot that is not finished yet.
 func (p *Plane) addViews(tx store.ReadTx, s *Snapshot) error {
@@ -36,7 +37,8 @@ func (p *Plane) addViews(tx store.ReadTx, s *Snapshot) error {
 	if err != nil || policy.CrossBoundary {
 		return err
 	}
-	views := make(map[string]*Snapshot, len(boundaries))
+	views := make(map[string]*Snapshot, len(boundaries)+1)
+	views[regions.UnplacedView] = s.unplaced()
 	for _, boundary := range boundaries {
 		views[boundary] = s.inside(boundary)
 		if err := p.finish(tx, views[boundary]); err != nil {
@@ -71,15 +73,42 @@ func (s *Snapshot) inside(boundary string) *Snapshot {
 	return view
 }
 
+// unplaced returns the sealed view for the callers that cannot be placed. Its policy makes every
+// client deny their calls, rather than treat the service as unavailable.
+func (s *Snapshot) unplaced() *Snapshot {
+	view := s.withEndpoints(nil)
+	view.Config.Residency = &donav1.ResidencyPolicy{AllowedRegions: []string{"none"}, RuleId: "caller:unplaced"}
+	view.Config.Boundaries = s.regions.ForSnapshot(regions.UnplacedView)
+	view.seal()
+	return view
+}
+
 // ForCaller returns the snapshot for a caller that declares a region and connects from an address.
 // Either may be unknown.
 func (s *Snapshot) ForCaller(region string, ip netip.Addr) *Snapshot {
-	return cmp.Or(s.views[s.regions.Caller(region, ip).Boundary], s)
+	return cmp.Or(s.views[s.regions.Caller(region, ip).View()], s)
+}
+
+// ForRegion returns the snapshot by which to explain the decisions of a caller that declares a
+// region. Without one, no boundary applies.
+func (s *Snapshot) ForRegion(region string) *Snapshot {
+	if region == "" {
+		return s
+	}
+	return s.ForCaller(region, netip.Addr{})
+}
+
+// Boundary returns the boundary that a view is restricted to, or "".
+func (s *Snapshot) Boundary() string {
+	if s.Config.Boundaries.GetUnplaced() {
+		return ""
+	}
+	return s.Config.Boundaries.GetCaller()
 }
 
 // CallerView returns the [snapshot.Watcher.View] that gives a watcher [Snapshot.ForCaller].
 func CallerView(region string, ip netip.Addr) func(*snapshot.Built) string {
-	return func(b *snapshot.Built) string { return b.Carry.(*Snapshot).regions.Caller(region, ip).Boundary }
+	return func(b *snapshot.Built) string { return b.Carry.(*Snapshot).regions.Caller(region, ip).View() }
 }
 
 // regionWarnings describes the endpoints that are excluded or whose region is not defined, and the

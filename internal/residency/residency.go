@@ -44,7 +44,7 @@ const (
 	// [DeliverySeconds] of it by a caller that had not received it yet.
 	Transition Result = "transition"
 	Unbounded  Result = "unbounded" // the caller's region is in no boundary
-	Unplaced   Result = "unplaced"  // the caller is in no defined region, so no boundary was applied
+	Unplaced   Result = "unplaced"  // the caller's boundary is not known
 	// Unlocated is a call from inside a boundary to an endpoint whose region is unknown or in conflict.
 	Unlocated Result = "unlocated"
 )

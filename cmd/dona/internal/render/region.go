@@ -23,8 +23,8 @@ func (s Style) Regions(reply *donav1.ListRegionsReply) []string {
 	return out
 }
 
-// RegionChange shows the effect of a change, and then its result.
-func (s Style) RegionChange(c *donav1.RegionChange) (out []string) {
+// RegionEffect lists what a change takes out of service, and the callers that it releases.
+func (s Style) RegionEffect(c *donav1.RegionChange) (out []string) {
 	section := func(applied, proposed string, t *table) {
 		if len(t.rows) > 1 {
 			t.indent = "  "
@@ -32,12 +32,19 @@ func (s Style) RegionChange(c *donav1.RegionChange) (out []string) {
 			out = append(append(out, t.lines(s)...), "")
 		}
 	}
+	section("These callers have been released:", "These callers would be released:", releasedCallers(c.GetReleasedCallers()))
 	section("These callers have lost a service:", "These callers would lose a service:", lostServices(c.GetLostServices()))
 	section("These ingress rules have no endpoint:", "These ingress rules would have no endpoint:", lostIngresses(c.GetLostIngresses()))
 	section("These endpoints get no traffic:", "These endpoints would get no traffic:", excludedEndpoints(c.GetExcludedEndpoints()))
 	if n := c.GetOmitted(); n > 0 {
 		out = append(out, fmt.Sprintf("and %d more", n), "")
 	}
+	return out
+}
+
+// RegionChange shows the effect of a change, and then its result.
+func (s Style) RegionChange(c *donav1.RegionChange) []string {
+	out := s.RegionEffect(c)
 	before, after := c.GetPrevious(), c.GetRegion()
 	if left := before.GetBoundary(); left != "" && left != after.GetBoundary() {
 		verb := byState(c, "has left", "would leave")
@@ -64,12 +71,30 @@ func byState(c *donav1.RegionChange, applied, proposed string) string {
 	return proposed
 }
 
+func releasedCallers(all []*donav1.ReleasedCaller) *table {
+	t := &table{right: columns(2)}
+	t.add("CALLER", "REGION", "INSTANCES", "BEFORE", "AFTER")
+	reach := func(boundary, otherwise string) string {
+		if boundary == "" {
+			return otherwise
+		}
+		return "boundary " + Clean(boundary)
+	}
+	for _, r := range all {
+		t.add(dash(r.GetCaller()), dash(r.GetCallerRegion()), fmt.Sprint(r.GetInstances()),
+			reach(r.GetPreviousBoundary(), "no endpoint"), reach(r.GetBoundary(), "any region"))
+	}
+	return t
+}
+
 func lostServices(all []*donav1.LostService) *table {
 	t := &table{right: columns(2)}
 	t.add("CALLER", "REGION", "INSTANCES", "SERVICE", "REASON")
 	for _, l := range all {
 		reason := "its endpoints are excluded"
-		if l.GetBoundary() != "" {
+		if l.GetUnplaced() {
+			reason = "its region is missing, undefined or contradicted"
+		} else if l.GetBoundary() != "" {
 			reason = "no endpoint inside boundary " + Clean(l.GetBoundary())
 		}
 		t.add(dash(l.GetCaller()), dash(l.GetCallerRegion()), fmt.Sprint(l.GetInstances()), Clean(l.GetService()), reason)

@@ -242,6 +242,7 @@ func (s Style) Policy(reply *donav1.StatusReply) []string {
 		out = append(out, line("boundary", "exempt: callers inside a boundary may use endpoints outside it"))
 	} else if byRegion := reply.GetConfig().GetBoundaries().GetByRegion(); len(byRegion) > 0 {
 		names := slices.Compact(slices.Sorted(maps.Values(byRegion)))
+		names = slices.DeleteFunc(names, func(name string) bool { return name == "" })
 		out = append(out, line("boundary", "callers inside a boundary use only its endpoints: "+list(names, "")))
 	}
 	out = append(out, line("strategy", orDefault(p.GetStrategy(), "default")+config(p.GetStrategyConfig())))

@@ -9,8 +9,11 @@ import (
 	"strings"
 	"sync"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/dodona-project/dodona/internal/planweight"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
 
 // A cluster is named SERVICE/VARIANT. These two cannot collide with a variant's name.
@@ -21,11 +24,16 @@ const (
 
 const maxWarnings = 20
 
+// unplacedRoute is the name of a route, because gRPC has a constant message for a denied call.
+const unplacedRoute = "denied: this caller's region is missing, undefined or contradicted by its address; " +
+	"set it with dona xds bootstrap --region, or define it with dona region set"
+
 // config is one snapshot version in terms that xDS can express. All streams share it.
 type config struct {
 	service   string
 	version   uint64
 	plan      *donav1.Plan
+	byRegion  bool // the zones of the plan and of the eligible endpoints are regions
 	weighted  bool
 	eligible  map[string][]endpoint // by variant; never an empty list
 	fallbacks []string              // variants with weight, heaviest first, then standby
@@ -50,6 +58,7 @@ type route struct {
 	headers []header
 	split   []share
 	deny    bool
+	name    string // for a client's configuration dump; may be empty
 }
 
 type share struct {
@@ -81,6 +90,12 @@ func denyAll(service string) *config {
 func translate(s *donav1.ConfigSnapshot) *config {
 	c := denyAll(s.Service)
 	c.version, c.plan, c.weighted = s.Version, s.Plan, len(s.Weights) > 0
+	if s.Boundaries.GetUnplaced() {
+		c.routes[0].name = unplacedRoute
+	}
+	if regional := plan.ByRegion(s.Plan); regional != nil {
+		c.plan, c.byRegion = regional, true
+	}
 	resident := c.addEndpoints(s)
 	weights := c.addLastResort(s)
 	if !resident && len(c.resorts) == 0 && len(s.GetResidency().GetAllowedRegions()) > 0 {
@@ -100,6 +115,10 @@ func (c *config) addEndpoints(s *donav1.ConfigSnapshot) (resident bool) {
 	c.eligible = map[string][]endpoint{}
 	usable, named, resident := convert(s, c.plan, s.Endpoints)
 	for _, e := range usable {
+		if c.byRegion {
+			e.source = proto.CloneOf(e.source)
+			e.zone, e.source.Zone = e.source.Region, e.source.Region
+		}
 		c.eligible[e.variant] = append(c.eligible[e.variant], e)
 	}
 	if n := len(named); n > 0 {

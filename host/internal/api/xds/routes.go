@@ -46,6 +46,7 @@ func (c *config) routeConfiguration(warm []string, legacy bool) *routev3.RouteCo
 
 func (c *config) route(r route, legacy bool) *routev3.Route {
 	out := &routev3.Route{
+		Name:   r.name,
 		Match:  &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{}},
 		Action: &routev3.Route_Route{Route: c.action(r.split)},
 	}

@@ -1,12 +1,12 @@
 // Package boundaries changes the cluster's regions. It first works out what a change would take
-// out of service, from the snapshots that the connected callers would get. Package api calls it.
+// out of service, from the snapshots that the connected callers would get, and which callers it
+// would release. Package api calls it.
 package boundaries
 
 import (
 	"context"
 	"errors"
 	"strings"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -28,38 +28,67 @@ type Editor struct {
 	Plane *service.Plane
 }
 
-// request is a change of one region.
-type request struct {
-	name          string
-	force, dryRun bool
+// Options are what the admin has confirmed about a change.
+type Options struct {
+	Force          bool // it may take something out of service
+	ReleaseCallers bool // it may release callers
+	DryRun         bool
+}
+
+// Allow reports whether a change with this effect may be applied.
+func (o Options) Allow(effect *donav1.RegionChange) bool {
+	confirmed := o.ReleaseCallers || len(effect.ReleasedCallers) == 0
+	return confirmed && (o.Force || !disrupts(effect))
+}
+
+// An Edit changes one region.
+type Edit struct {
+	name string
 	// result returns the region as it should be, or nil to delete it.
 	result func(*regions.Table) (*donav1.Region, error)
 }
 
+// Define returns the edit that gives a region exactly this boundary and these networks.
+func Define(r *donav1.Region) Edit {
+	return merge(&donav1.SetRegionRequest{Name: r.GetName(), Boundary: new(r.GetBoundary()), Networks: r.GetNetworks(), ClearNetworks: len(r.GetNetworks()) == 0})
+}
+
+func merge(req *donav1.SetRegionRequest) Edit {
+	return Edit{req.Name, func(t *regions.Table) (*donav1.Region, error) { return t.Merge(req) }}
+}
+
+// Remove returns the edit that deletes a region.
+func Remove(name string) Edit {
+	return Edit{name, func(t *regions.Table) (*donav1.Region, error) {
+		if err := refusal.Check("name", limits.Name(name)); err != nil {
+			return nil, err
+		}
+		if t.Get(name) == nil {
+			return nil, refusal.New(refusal.NotFound, "region %s not found", name)
+		}
+		return nil, nil
+	}}
+}
+
 // Set creates or changes a region.
 func (e Editor) Set(ctx context.Context, actor string, req *donav1.SetRegionRequest) (*donav1.RegionChange, error) {
-	return e.change(ctx, actor, request{req.Name, req.Force, req.DryRun, func(t *regions.Table) (*donav1.Region, error) { return t.Merge(req) }})
+	return e.Change(ctx, actor, Options{req.Force, req.ReleaseCallers, req.DryRun}, merge(req))
 }
 
 // Delete deletes a region.
 func (e Editor) Delete(ctx context.Context, actor string, req *donav1.DeleteRegionRequest) (*donav1.RegionChange, error) {
-	if err := refusal.Check("name", limits.Name(req.Name)); err != nil {
-		return nil, err
-	}
-	return e.change(ctx, actor, request{req.Name, req.Force, req.DryRun, func(t *regions.Table) (*donav1.Region, error) {
-		if t.Get(req.Name) == nil {
-			return nil, refusal.New(refusal.NotFound, "region %s not found", req.Name)
-		}
-		return nil, nil
-	}})
+	return e.Change(ctx, actor, Options{req.Force, req.ReleaseCallers, req.DryRun}, Remove(req.Name))
 }
 
 var errConcurrent = refusal.New(refusal.Aborted, "another change of the regions came first; repeat the command")
 
-func (e Editor) change(ctx context.Context, actor string, req request) (reply *donav1.RegionChange, err error) {
+// Change checks the joint effect of some edits and, if o allows it, applies them in one transaction.
+// The reply has Region and Previous only if there is one edit.
+func (e Editor) Change(ctx context.Context, actor string, o Options, edits ...Edit) (reply *donav1.RegionChange, err error) {
+	ctx = store.WithPriority(ctx, store.Critical) // a full store must not keep a boundary open
 	const attempts = 5
 	for range attempts {
-		reply, err = e.attempt(ctx, actor, req)
+		reply, err = e.attempt(ctx, actor, o, edits)
 		if !errors.Is(err, errConcurrent) {
 			break
 		}
@@ -72,19 +101,22 @@ type plan struct {
 	version       uint64
 	corrupt       bool // the change replaces regions that cannot be read
 	before, after *regions.Table
-	region        *donav1.Region
+	changed       []string // the regions that differ
 }
 
-func (e Editor) attempt(ctx context.Context, actor string, req request) (*donav1.RegionChange, error) {
+func (e Editor) attempt(ctx context.Context, actor string, o Options, edits []Edit) (*donav1.RegionChange, error) {
 	var p plan
 	if err := e.Store.View(ctx, func(tx store.ReadTx) (err error) {
-		p, err = makePlan(tx, req, tx.Now())
+		p, err = makePlan(tx, o, edits)
 		return err
 	}); err != nil {
 		return nil, err
 	}
-	reply := &donav1.RegionChange{Region: p.region, Previous: p.before.Get(req.name)}
-	if proto.Equal(reply.Region, reply.Previous) {
+	reply := new(donav1.RegionChange)
+	if len(edits) == 1 {
+		reply.Region, reply.Previous = p.after.Get(edits[0].name), p.before.Get(edits[0].name)
+	}
+	if len(p.changed) == 0 {
 		reply.Applied = true
 		return reply, nil
 	}
@@ -93,12 +125,12 @@ func (e Editor) attempt(ctx context.Context, actor string, req request) (*donav1
 			return nil, err
 		}
 	}
-	if req.dryRun || disrupts(reply) && !req.force {
+	if o.DryRun || !o.Allow(reply) {
 		return reply, nil
 	}
 	reply.Applied = true
 	return reply, audit.Guard(e.Store).Update(ctx, store.Hard, func(tx store.Tx) error {
-		final, err := makePlan(tx, req, tx.Now())
+		final, err := makePlan(tx, o, edits)
 		if err != nil {
 			return err
 		}
@@ -108,11 +140,18 @@ func (e Editor) attempt(ctx context.Context, actor string, req request) (*donav1
 		if err := final.after.Save(tx); err != nil {
 			return err
 		}
-		return e.Audit.Append(tx, audit.HostChain, entry(actor, req.name, reply))
+		for _, name := range final.changed {
+			change := proto.CloneOf(reply)
+			change.Region, change.Previous = final.after.Get(name), final.before.Get(name)
+			if err := e.Audit.Append(tx, audit.HostChain, entry(actor, name, change)); err != nil {
+				return err
+			}
+		}
+		return nil
 	})
 }
 
-func makePlan(tx store.ReadTx, req request, now time.Time) (p plan, err error) {
+func makePlan(tx store.ReadTx, o Options, edits []Edit) (p plan, err error) {
 	record, err := tx.Get(regions.Key)
 	if err != nil {
 		return p, err
@@ -121,21 +160,40 @@ func makePlan(tx store.ReadTx, req request, now time.Time) (p plan, err error) {
 	p.before, err = regions.Load(tx)
 	p.corrupt = errors.Is(err, store.ErrDamaged)
 	switch {
-	case p.corrupt && !req.force:
-		return p, refusal.New(refusal.Precondition, "the stored regions are corrupt, so no snapshot changes; restore a backup, or set every region again, the first with --force")
+	case p.corrupt && !o.Force:
+		return p, refusal.New(refusal.Precondition, "the stored regions are corrupt, so no snapshot changes; restore a backup, or set every region again, the first with --boundary and --force")
 	case err != nil && !p.corrupt:
 		return p, err
 	}
-	if p.region, err = req.result(p.before); err != nil {
-		return p, err
-	}
-	if p.region != nil {
-		if err := checkHosts(tx); err != nil {
+	p.after = p.before
+	for _, edit := range edits {
+		if err := p.apply(tx, edit); err != nil {
 			return p, err
 		}
 	}
-	p.after, err = p.before.With(req.name, p.region, now)
-	return p, err
+	opensAll := p.corrupt && len(p.after.Boundaries()) == 0
+	if opensAll && !o.ReleaseCallers {
+		return p, refusal.New(refusal.Precondition, "the stored regions are corrupt, and replacing them without a boundary would release every caller; set a region with --boundary first, or add --release-callers")
+	}
+	return p, nil
+}
+
+func (p *plan) apply(tx store.ReadTx, edit Edit) error {
+	region, err := edit.result(p.after)
+	if err != nil {
+		return err
+	}
+	if region != nil {
+		if err := checkHosts(tx); err != nil {
+			return err
+		}
+	}
+	if proto.Equal(region, p.after.Get(edit.name)) {
+		return nil
+	}
+	p.changed = append(p.changed, edit.name)
+	p.after, err = p.after.With(edit.name, region, tx.Now())
+	return err
 }
 
 func checkHosts(tx store.ReadTx) error {
@@ -164,7 +222,7 @@ func entry(actor, name string, c *donav1.RegionChange) audit.Entry {
 	if c.Previous == nil {
 		e.Detail["created"] = "true"
 	}
-	if disrupts(c) {
+	if disrupts(c) || len(c.ReleasedCallers) > 0 {
 		e.Detail["forced"] = "true"
 	}
 	return e

@@ -24,6 +24,9 @@ func describe(change *donav1.RegionChange, err error) string {
 	for _, lost := range change.LostServices {
 		lines = append(lines, fmt.Sprintf("%d %s in %s (%s) lose %s", lost.Instances, lost.Caller, lost.CallerRegion, lost.Boundary, lost.Service))
 	}
+	for _, r := range change.ReleasedCallers {
+		lines = append(lines, fmt.Sprintf("%d %s in %s move from %q to %q", r.Instances, r.Caller, r.CallerRegion, r.PreviousBoundary, r.Boundary))
+	}
 	for _, rule := range change.LostIngresses {
 		lines = append(lines, "rule "+rule.Host)
 	}
@@ -50,9 +53,9 @@ func TestChangeShowsItsEffectFirst(t *testing.T) {
 		version := c.version()
 
 		west := &donav1.SetRegionRequest{Name: "eu-west", Boundary: new("eu")}
-		c.equal(set(west), "applied: false\n2 orders in eu-west (eu) lose pay")
+		c.equal(set(west), "applied: false\n2 orders in eu-west (eu) lose pay\nrule eu.example.org\nrule us.example.org")
 		central := &donav1.SetRegionRequest{Name: "eu-central", Boundary: new("eu")}
-		c.equal(set(central), "applied: false\nrule us.example.org")
+		c.equal(set(central), "applied: false\n2 orders in eu-west () lose pay\nrule us.example.org")
 		c.equal(set(&donav1.SetRegionRequest{Name: "ap-south", Networks: []string{"10.3.0.0/16"}}), "applied: false\nrule us.example.org\neast of pay is in [ap-south]")
 		c.equal(set(&donav1.SetRegionRequest{Name: "us-east", DryRun: true}), "applied: false")
 		if c.version() != version {
@@ -60,7 +63,7 @@ func TestChangeShowsItsEffectFirst(t *testing.T) {
 		}
 
 		central.Force = true
-		c.equal(set(central), "applied: true\nrule us.example.org")
+		c.equal(set(central), "applied: true\n2 orders in eu-west () lose pay\nrule us.example.org")
 		c.equal(set(west), "applied: true")
 		c.equal(set(&donav1.SetRegionRequest{Name: "eu-west", Networks: []string{"10.1.0.0/16", " 10.1.0.0/16"}}), "applied: true")
 		version = c.version()
@@ -68,7 +71,8 @@ func TestChangeShowsItsEffectFirst(t *testing.T) {
 		if c.version() != version {
 			c.t.Error("a repeated request made a new version")
 		}
-		c.equal(describe(c.editor.Delete(ctx, "admin", &donav1.DeleteRegionRequest{Name: "eu-central"})), "applied: false\n2 orders in eu-west (eu) lose pay")
+		c.equal(describe(c.editor.Delete(ctx, "admin", &donav1.DeleteRegionRequest{Name: "eu-central"})), "applied: false\n2 orders in eu-west (eu) lose pay\n"+
+			"rule eu.example.org")
 		c.equal(fmt.Sprint(c.entries(audit.HostChain, residency.KindRegionSet)), "[map[boundary:eu created:true forced:true region:eu-central] "+
 			"map[boundary:eu created:true region:eu-west] map[boundary:eu networks:10.1.0.0/16 previous_boundary:eu region:eu-west]]")
 	})

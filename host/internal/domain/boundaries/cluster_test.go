@@ -116,7 +116,7 @@ func (c *cluster) threeRegions() {
 
 func (c *cluster) setRegion(name, boundary string, networks ...string) {
 	c.t.Helper()
-	_, err := c.editor.Set(c.t.Context(), "admin", &donav1.SetRegionRequest{Name: name, Boundary: &boundary, Networks: networks, Force: true})
+	_, err := c.editor.Set(c.t.Context(), "admin", &donav1.SetRegionRequest{Name: name, Boundary: &boundary, Networks: networks, Force: true, ReleaseCallers: true})
 	c.must(err)
 	c.must(c.plane.PlaceEndpoints(c.t.Context()))
 }

@@ -24,16 +24,21 @@ type usage struct {
 	ingress service.IngressGroup
 }
 
-// addEffect lists what a change would take out of service.
+// addEffect lists what a change would take out of service, and the callers that it would release.
 func (e Editor) addEffect(ctx context.Context, p plan, reply *donav1.RegionChange) error {
 	var used map[string]usage
-	var proxies []presence.Connected
+	var clients []presence.Connected
 	if err := e.Store.View(ctx, func(tx store.ReadTx) (err error) {
-		used, proxies, err = e.readUsage(tx, p.after.HasNetworks())
+		if clients, err = presence.ListConnected(tx); err != nil {
+			return err
+		}
+		used, err = e.readUsage(tx, clients, p.after.HasNetworks())
 		return err
 	}); err != nil {
 		return err
 	}
+	reply.ReleasedCallers = truncate(p.releasedCallers(clients), &reply.Omitted)
+	proxies := slices.DeleteFunc(clients, func(client presence.Connected) bool { return !client.Ingress })
 	for _, name := range slices.Sorted(maps.Keys(used)) {
 		c := comparison{plan: p, programs: map[*service.Snapshot]*decide.Program{}}
 		err := e.Store.View(ctx, func(tx store.ReadTx) (err error) {
@@ -66,12 +71,12 @@ func truncate[T any](items []T, omitted *uint32) []T {
 }
 
 // readUsage returns the services that have callers or ingress rules or, with all, every service.
-func (e Editor) readUsage(tx store.ReadTx, all bool) (used map[string]usage, proxies []presence.Connected, err error) {
-	used = map[string]usage{}
+func (e Editor) readUsage(tx store.ReadTx, clients []presence.Connected, all bool) (map[string]usage, error) {
+	used := map[string]usage{}
 	if all {
 		names, err := e.Plane.Services(tx)
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 		for _, name := range names {
 			used[name] = usage{}
@@ -79,24 +84,22 @@ func (e Editor) readUsage(tx store.ReadTx, all bool) (used map[string]usage, pro
 	}
 	groups, err := e.Plane.AllIngresses(tx)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	for _, group := range groups {
 		if len(group.Rules) > 0 {
 			used[group.Rules[0].Service] = usage{ingress: group}
 		}
 	}
-	clients, err := presence.ListConnected(tx)
 	for _, client := range clients {
 		if client.Ingress {
-			proxies = append(proxies, client)
 			continue
 		}
 		for _, name := range client.Services {
 			used[name] = usage{append(used[name].callers, client), used[name].ingress}
 		}
 	}
-	return used, proxies, err
+	return used, nil
 }
 
 // comparison has a service's snapshots without and with the change.
@@ -114,8 +117,7 @@ const (
 )
 
 // serves decides a request as the SDK would.
-func (c comparison) serves(s *service.Snapshot, origin presence.Origin, ingressRegions []string) int {
-	s = s.ForCaller(origin.Region, origin.IP)
+func (c comparison) serves(s *service.Snapshot, ingressRegions []string) int {
 	program, compiled := c.programs[s]
 	if !compiled {
 		program, _ = decide.Compile(s.Config, nil) // nil if callers reject the snapshot too
@@ -134,20 +136,24 @@ func (c comparison) serves(s *service.Snapshot, origin presence.Origin, ingressR
 }
 
 func (c comparison) loses(origin presence.Origin, ingressRegions []string) bool {
-	return c.serves(c.then, origin, ingressRegions) < c.serves(c.now, origin, ingressRegions)
+	now, then := c.now.ForCaller(origin.Region, origin.IP), c.then.ForCaller(origin.Region, origin.IP)
+	return c.serves(then, ingressRegions) < c.serves(now, ingressRegions)
 }
 
 func (c comparison) lostServices(callers []presence.Connected) (lost []*donav1.LostService) {
-	type group struct{ caller, region, boundary string }
+	type group struct {
+		caller, region, boundary string
+		unplaced                 bool
+	}
 	instances := map[group]uint32{}
 	for _, caller := range callers {
 		if c.loses(caller.Origin, nil) {
 			place := caller.Place(c.after)
-			instances[group{caller.Service, place.Region, place.Boundary}]++
+			instances[group{caller.Service, place.Region, place.Boundary, place.Unplaced}]++
 		}
 	}
 	for g, n := range instances {
-		lost = append(lost, &donav1.LostService{Service: c.now.Config.Service, Caller: g.caller, CallerRegion: g.region, Boundary: g.boundary, Instances: n})
+		lost = append(lost, &donav1.LostService{Service: c.now.Config.Service, Caller: g.caller, CallerRegion: g.region, Boundary: g.boundary, Unplaced: g.unplaced, Instances: n})
 	}
 	slices.SortFunc(lost, func(a, b *donav1.LostService) int {
 		return cmp.Or(cmp.Compare(a.Caller, b.Caller), cmp.Compare(a.CallerRegion, b.CallerRegion), cmp.Compare(a.Boundary, b.Boundary))
@@ -161,7 +167,8 @@ func (c comparison) lostIngresses(group service.IngressGroup, proxies []presence
 		affected := func(proxy presence.Connected) bool {
 			return service.MayWatch(group.Shared, proxy.Service, proxy.Region) && c.loses(proxy.Origin, rule.AllowedRegions)
 		}
-		if c.loses(presence.Origin{}, rule.AllowedRegions) || slices.ContainsFunc(proxies, affected) {
+		lostOutside := c.serves(c.then, rule.AllowedRegions) < c.serves(c.now, rule.AllowedRegions)
+		if lostOutside || slices.ContainsFunc(proxies, affected) {
 			lost = append(lost, rule)
 		}
 	}

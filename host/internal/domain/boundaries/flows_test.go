@@ -66,8 +66,8 @@ orders us-east declared - eu-central network unbounded 0/1`)
 				warnings[i], _, _ = strings.Cut(warnings[i], ":")
 			}
 			c.equal(strings.Join(warnings, "\n"), `caller orders declares no region; its address places it in eu-central
-caller orders declares region eu-west and is routed accordingly, but connects from the networks of us-east
-caller orders declares region eu-wst, which is not defined, so no boundary applies to it`)
+caller orders declares region eu-west, but connects from the networks of us-east, so it stays inside boundary eu
+caller orders declares region eu-wst, which is not defined, so it reaches only services with --cross-boundary`)
 			return err
 		})
 		if alarms := tracker.Alarms(); len(alarms) != 1 || !strings.Contains(alarms[0], "connects from the networks of us-east") {

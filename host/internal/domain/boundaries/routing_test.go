@@ -53,31 +53,6 @@ func TestServiceThatIsCreatedLater(t *testing.T) {
 	})
 }
 
-func TestPlacementOfCallers(t *testing.T) {
-	inCluster(t, func(c *cluster) {
-		c.threeInstances()
-		c.threeRegions()
-		c.setRegion("eu-west", "eu", "10.1.0.0/16", "10.8.0.0/16", "10.9.0.0/16")
-		c.setRegion("eu-central", "eu", "10.2.0.0/16", "10.8.0.0/16", "10.9.0.0/16")
-		c.setRegion("us-east", "", "10.3.0.0/16", "10.9.0.0/16")
-		const inside, anywhere = "central west", "central east west"
-		for _, tc := range []struct{ region, address, want string }{
-			{"eu-west", "10.3.0.9", inside}, // behind a load balancer
-			{"us-east", "10.1.0.9", anywhere},
-			{"", "10.1.0.9", inside},
-			{"", "::ffff:10.1.0.9", inside},
-			{"eu-wst", "10.1.0.9", inside},
-			{"", "10.8.0.9", inside}, // in two regions of one boundary
-			{"", "10.9.0.9", anywhere},
-			{"eu-wst", "192.0.2.1", anywhere},
-		} {
-			if got := c.watch(tc.region, tc.address, nil).reaches(); got != tc.want {
-				c.t.Errorf("a caller in %q at %s reaches %s", tc.region, tc.address, got)
-			}
-		}
-	})
-}
-
 func TestBoundaryKeepsItsOnlySilentEndpoint(t *testing.T) {
 	inCluster(t, func(c *cluster) {
 		c.threeInstances()
@@ -262,8 +237,14 @@ func TestCorruptRegionsOpenNoBoundary(t *testing.T) {
 			if _, err := c.editor.Set(c.t.Context(), "admin", &donav1.SetRegionRequest{Name: "us-east"}); err == nil {
 				c.t.Error("the regions were replaced without force")
 			}
+			c.equal(c.watch("eu-west", "", nil).reaches(), "central west")
+			c.expectUnplaced(c.watch("eu-wst", "", nil))
+			if _, err := c.editor.Set(c.t.Context(), "admin", &donav1.SetRegionRequest{Name: "us-east", Force: true}); err == nil {
+				c.t.Error("the regions were replaced by ones without a boundary")
+			}
 			c.setRegion("eu-west", "eu")
 			c.equal(eu.reaches(), "west")
+			c.expectUnplaced(c.watch("eu-central", "", nil))
 		})
 	}
 }

@@ -234,7 +234,7 @@ func (d diagnosis) explainBoundaries() {
 	byRegion := d.status.Config.GetBoundaries().GetByRegion()
 	for _, boundary := range slices.Sorted(maps.Values(byRegion)) {
 		serves := func(e *donav1.Endpoint) bool { return byRegion[e.Region] == boundary && d.usable(e) }
-		if !slices.ContainsFunc(d.status.Config.Endpoints, serves) {
+		if boundary != "" && !slices.ContainsFunc(d.status.Config.Endpoints, serves) {
 			d.addCause("boundary %s has no available instance, so calls from inside it fail; start one there", boundary)
 		}
 	}

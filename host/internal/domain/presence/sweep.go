@@ -295,18 +295,36 @@ func describe(table *regions.Table, c Client, place regions.Place) string {
 	if c.Service != "" {
 		subject = "caller " + c.Service
 	}
+	declares := "declares region " + c.Region
 	switch {
-	case place.Source == residency.Unknown:
-		return subject + " declares no region, so no boundary applies to it: set its region, or add its network with dona region set"
-	case place.Source == residency.Undefined:
-		return fmt.Sprintf("%s declares region %s, which is not defined, so no boundary applies to it: correct the name, or run dona region set %[2]s", subject, c.Region)
+	case c.Region == "":
+		declares = "declares no region"
+	case table.Get(c.Region) == nil:
+		declares += ", which is not defined"
+	}
+	result := "so it gets no endpoint once a boundary exists"
+	switch {
+	case place.Unplaced:
+		result = "so it reaches only services with --cross-boundary"
+	case place.Boundary != "":
+		result = "so it stays inside boundary " + place.Boundary
 	case place.Source == residency.Conflict:
-		return fmt.Sprintf("%s declares region %s and is routed accordingly, but connects from the networks of %s: correct its region, or remove a load balancer's address from those networks",
-			subject, c.Region, strings.Join(table.Containing(c.IP), " and "))
-	case place.Source == residency.ByAddress && c.Region != "":
-		return fmt.Sprintf("%s declares region %s, which is not defined; its address places it in %s", subject, c.Region, cmp.Or(place.Region, "boundary "+place.Boundary))
-	case place.Source == residency.ByAddress:
-		return fmt.Sprintf("%s declares no region; its address places it in %s", subject, cmp.Or(place.Region, "boundary "+place.Boundary))
+		result = "and neither is in a boundary"
+	}
+	switch place.Source {
+	case residency.Unknown:
+		return fmt.Sprintf("%s %s, %s: set its region, or add its network with dona region set", subject, declares, result)
+	case residency.Undefined:
+		return fmt.Sprintf("%s %s, %s: correct the name, or run dona region set %s", subject, declares, result, c.Region)
+	case residency.Conflict:
+		return fmt.Sprintf("%s %s, but connects from the networks of %s, %s: correct its region, or remove a load balancer's address from those networks",
+			subject, declares, strings.Join(table.Containing(c.IP), " and "), result)
+	case residency.ByAddress:
+		where := strings.Join(table.Containing(c.IP), " or ")
+		if place.Region == "" && place.Boundary != "" {
+			where = "boundary " + place.Boundary
+		}
+		return fmt.Sprintf("%s %s; its address places it in %s", subject, declares, where)
 	}
 	return ""
 }

@@ -32,8 +32,9 @@ func (t *Table) MissedRule(policy *statev1.Policy, version uint64) (unixMS int64
 // Classify relates a call to its caller's boundary.
 func (t *Table) Classify(policy *statev1.Policy, c Call) residency.Result {
 	excepted := policy.GetPolicy().GetCrossBoundary()
+	located := t.Get(c.Caller.Region) != nil || c.Caller.Source == residency.ByAddress
 	switch {
-	case c.Caller.Boundary == "" && t.Get(c.Caller.Region) != nil:
+	case c.Caller.View() == "" && located:
 		return residency.Unbounded
 	case c.Caller.Boundary == "":
 		return residency.Unplaced
@@ -52,7 +53,8 @@ func (t *Table) Classify(policy *statev1.Policy, c Call) residency.Result {
 // forbiddenSince returns the time from which a call to an endpoint outside the boundary was forbidden.
 func (t *Table) forbiddenSince(policy *statev1.Policy, c Call) int64 {
 	callerJoined := t.boundedMS(c.Caller.Region)
-	if c.Caller.Source == residency.ByAddress { // any change of the networks may have placed it
+	byAddress := c.Caller.Source == residency.ByAddress || c.Caller.Boundary != t.BoundaryOf(c.Caller.Region)
+	if byAddress { // any change of the networks may have placed it
 		callerJoined = t.ChangedMS()
 	}
 	endpointLeft := t.state.ShrunkMs

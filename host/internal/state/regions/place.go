@@ -15,6 +15,20 @@ type Place struct {
 	Region   string // may be empty
 	Boundary string // empty = none
 	Source   residency.Source
+	// Unplaced marks a caller whose boundary is not known, while a boundary exists. It may call
+	// only the services that are exempt.
+	Unplaced bool
+}
+
+// UnplacedView names the view of the callers that cannot be placed. No boundary can have this name.
+const UnplacedView = "@unplaced"
+
+// View names the view of a snapshot that a caller gets, or is empty if nothing restricts it.
+func (p Place) View() string {
+	if p.Unplaced {
+		return UnplacedView
+	}
+	return p.Boundary
 }
 
 // IP returns the IP address of host:port or of a bare address. It is invalid for a DNS name.
@@ -65,34 +79,55 @@ func (t *Table) declared(region string, containing []string) Place {
 	return place
 }
 
-// Caller places a caller. A declared region decides if it is defined, because a load balancer in
-// front of the hosts hides the caller's address.
+// Caller places a caller. If its declaration and its address leave doubt, it stays inside the one
+// boundary that they point into, and is unplaced if they point into several or nowhere.
 func (t *Table) Caller(region string, ip netip.Addr) Place {
 	containing := t.Containing(ip)
-	if t.Get(region) != nil {
-		return t.declared(region, containing)
-	}
-	if len(containing) == 1 {
+	switch {
+	case t.Get(region) != nil:
+		return t.declaredCaller(region, containing)
+	case len(containing) == 1:
 		return Place{Region: containing[0], Boundary: t.BoundaryOf(containing[0]), Source: residency.ByAddress}
+	case len(containing) > 1:
+		if place := t.confine(Place{Source: residency.ByAddress}, containing); !place.Unplaced {
+			return place
+		}
 	}
-	if boundary := t.commonBoundary(containing); boundary != "" {
-		return Place{Boundary: boundary, Source: residency.ByAddress}
-	}
+	place := Place{Region: region, Source: residency.Undefined, Unplaced: t != nil && len(t.boundaries) > 0}
 	if region == "" {
-		return Place{Source: residency.Unknown}
+		place.Source = residency.Unknown
 	}
-	return Place{Region: region, Source: residency.Undefined}
+	return place
 }
 
-// commonBoundary is empty unless all regions are in one boundary.
-func (t *Table) commonBoundary(regions []string) (boundary string) {
-	for i, region := range regions {
-		if i > 0 && t.BoundaryOf(region) != boundary {
-			return ""
-		}
-		boundary = t.BoundaryOf(region)
+func (t *Table) declaredCaller(region string, containing []string) Place {
+	place := t.declared(region, containing)
+	// A network that several regions share does not contradict the boundary of one of them.
+	agrees := place.Boundary != "" && slices.Contains(t.boundariesOf(containing), place.Boundary)
+	if place.Source != residency.Conflict || agrees {
+		return place
 	}
-	return boundary
+	return t.confine(place, append(containing, region))
+}
+
+// confine sets the boundary of a caller that may be in any of some regions.
+func (t *Table) confine(place Place, regions []string) Place {
+	boundaries := t.boundariesOf(regions)
+	place.Boundary, place.Unplaced = "", len(boundaries) > 1
+	if len(boundaries) == 1 {
+		place.Boundary = boundaries[0]
+	}
+	return place
+}
+
+// boundariesOf returns the distinct boundaries that some regions are in.
+func (t *Table) boundariesOf(regions []string) (boundaries []string) {
+	for _, region := range regions {
+		if boundary := t.BoundaryOf(region); boundary != "" && !slices.Contains(boundaries, boundary) {
+			boundaries = append(boundaries, boundary)
+		}
+	}
+	return boundaries
 }
 
 // Excludes reports whether an endpoint's address lies only in other regions' networks.

@@ -26,7 +26,7 @@ type Table struct {
 	state      *statev1.Regions
 	byName     map[string]*statev1.RegionState
 	boundaries map[string][]string // the regions of each, sorted
-	byRegion   map[string]string   // the boundary of each region that has one
+	byRegion   map[string]string   // the boundary of each region; empty = none
 	networks   []network
 }
 
@@ -75,10 +75,9 @@ func newTable(state *statev1.Regions) (*Table, error) {
 		if name == "" {
 			return nil, errors.New("a region has no name")
 		}
-		t.byName[name] = r
+		t.byName[name], t.byRegion[name] = r, boundary
 		if boundary != "" {
 			t.boundaries[boundary] = append(t.boundaries[boundary], name)
-			t.byRegion[name] = boundary
 		}
 		for _, text := range r.Region.Networks {
 			prefix, err := netip.ParsePrefix(text)
@@ -140,9 +139,9 @@ func (t *Table) Boundaries() []string {
 	return slices.Sorted(maps.Keys(t.boundaries))
 }
 
-// ForSnapshot describes the boundaries to a caller inside the given one, which may be empty.
-func (t *Table) ForSnapshot(boundary string) *donav1.Boundaries {
-	return &donav1.Boundaries{Caller: boundary, ByRegion: t.byRegion}
+// ForSnapshot describes the boundaries to the callers with the given [Place.View].
+func (t *Table) ForSnapshot(view string) *donav1.Boundaries {
+	return &donav1.Boundaries{Caller: view, ByRegion: t.byRegion, Unplaced: view == UnplacedView}
 }
 
 // HasNetworks reports whether any region has a network.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -39,7 +40,8 @@ func explainCommand(a *cliapp.App) *cobra.Command {
 counted or reported. Value flags follow the decision; --flag shows one flag only. To test
 a scheduled rule, pass --attr @now=2026-06-01.
 
-Without --caller-region, the caller is in no boundary. With it, the host makes the decision.`,
+Without --caller-region, the caller is in a defined region that has no boundary. With it,
+the host makes the decision.`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("caller-region") {
@@ -153,6 +155,10 @@ func explain(a *cliapp.App, c *cliapp.Conn, service, flag, zone string, request 
 		if trace, boundary, err = explainForCaller(c, forCaller); err != nil {
 			return err
 		}
+	}
+	assumed := forCaller == nil && reply.GetConfig().GetBoundaries() != nil
+	if assumed && !trace.FlagsOnly {
+		trace.Stages = slices.Insert(trace.Stages, 0, assumedBoundaryStage)
 	}
 	out := traceJSON(trace)
 	out.Boundary = boundary

@@ -46,11 +46,18 @@ func explainForCaller(c *cliapp.Conn, request *donav1.ExplainRequest) (trace *de
 }
 
 func boundaryStage(reply *donav1.ExplainReply) decide.Stage {
+	if reply.Unplaced {
+		return decide.Stage{Name: "boundary", Result: fmt.Sprintf("unknown: region %s is not defined, so its callers get no endpoint unless a network places them", reply.CallerRegion)}
+	}
 	if reply.Boundary == "" {
 		return decide.Stage{Name: "boundary", Result: fmt.Sprintf("none restricts calls from %s to this service", reply.CallerRegion)}
 	}
 	return decide.Stage{Name: "boundary", Result: fmt.Sprintf("%s: a caller in %s gets only the endpoints inside it", reply.Boundary, reply.CallerRegion)}
 }
+
+// assumedBoundaryStage is for an explanation without a caller's region, while boundaries apply.
+var assumedBoundaryStage = decide.Stage{Name: "boundary", Result: "none is assumed; pass --caller-region to apply one",
+	Detail: []string{"a caller gets no endpoint unless it declares a defined region, or a network places it"}}
 
 // kindNamed is the inverse of [decide.Kind.String].
 func kindNamed(name string) (kind decide.Kind) {

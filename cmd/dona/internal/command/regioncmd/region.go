@@ -33,10 +33,12 @@ func setCommand(a *cliapp.App) *cobra.Command {
   dona region set eu-west --clear-boundary --clear-networks`,
 		Long: `A caller in a region with a boundary gets only the endpoints inside that boundary, for
 every service. An endpoint whose address lies only in another region's networks gets no
-traffic.
+traffic. While a boundary exists, a caller in no defined region gets no endpoint, so
+define all regions before the first boundary.
 
-If connected callers would lose a service, an ingress rule would have no endpoint, or an
-endpoint would be excluded, the command lists them, changes nothing and exits 4.`,
+If connected callers would lose a service or be released from a boundary, an ingress rule
+would have no endpoint, or an endpoint would be excluded, the command lists them, changes
+nothing and exits 4.`,
 		Args: cliapp.Args("REGION"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request, err := f.request(args[0], cmd.Flags())
@@ -87,7 +89,8 @@ func (f *setFlags) request(name string, flags *pflag.FlagSet) (*donav1.SetRegion
 	if err := limits.OptionalName(f.boundary); err != nil {
 		return nil, cliapp.Usagef("--boundary %v", err)
 	}
-	request := &donav1.SetRegionRequest{Name: name, Networks: f.networks, ClearNetworks: f.clearNetworks, Force: f.force, DryRun: f.dryRun}
+	request := &donav1.SetRegionRequest{Name: name, Networks: f.networks, ClearNetworks: f.clearNetworks,
+		Force: f.force, ReleaseCallers: f.release, DryRun: f.dryRun}
 	if hasBoundary || f.clearBoundary {
 		request.Boundary = &f.boundary
 	}
@@ -106,11 +109,12 @@ func deleteCommand(a *cliapp.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "delete REGION",
 		Short: "Delete a region's definition",
-		Long: `Its endpoints stay registered, but callers inside its boundary no longer get them, and its
-own callers may use any region. The effect is checked as for "dona region set".`,
+		Long: `Its endpoints stay registered, but callers inside its boundary no longer get them. Its
+own callers get no endpoint while a boundary exists, unless a network places them.
+The effect is checked as for "dona region set".`,
 		Args: cliapp.Args("REGION"),
 		RunE: a.RunWithHost(func(c *cliapp.Conn, args []string) error {
-			request := &donav1.DeleteRegionRequest{Name: args[0], Force: f.force, DryRun: f.dryRun}
+			request := &donav1.DeleteRegionRequest{Name: args[0], Force: f.force, ReleaseCallers: f.release, DryRun: f.dryRun}
 			change, err := cliapp.Call(c, "region "+request.Name, donav1.NewRegionsClient(c.GRPC).DeleteRegion, request)
 			if err != nil {
 				return err
@@ -134,25 +138,33 @@ func listCommand(a *cliapp.App) *cobra.Command {
 }
 
 // changeFlags are the flags of every command that changes a region.
-type changeFlags struct{ force, dryRun bool }
+type changeFlags struct{ force, release, dryRun bool }
 
 func (f *changeFlags) add(flags *pflag.FlagSet) {
 	flags.BoolVar(&f.force, "force", false, "apply the change even if callers lose a service or endpoints are excluded")
-	flags.BoolVar(&f.dryRun, "dry-run", false, "change nothing; show the effect, and exit 4 if the change requires --force")
+	flags.BoolVar(&f.release, "release-callers", false, "apply the change even if callers leave their boundary, or go from no endpoint to any region")
+	flags.BoolVar(&f.dryRun, "dry-run", false, "change nothing; show the effect, and exit 4 if the change requires --force or --release-callers")
 }
 
-// report prints a change, and fails if its effect requires --force.
+// report prints a change, and fails if its effect requires a flag that was not given.
 func (f *changeFlags) report(a *cliapp.App, change *donav1.RegionChange) error {
 	if err := a.Print(change, func() []string { return a.Style().RegionChange(change) }); err != nil {
 		return err
 	}
+	var harms, flags []string
+	if len(change.ReleasedCallers) > 0 && !f.release {
+		harms, flags = append(harms, "release callers"), append(flags, "--release-callers")
+	}
 	disrupts := len(change.LostServices)+len(change.LostIngresses)+len(change.ExcludedEndpoints) > 0
-	wouldApply := f.dryRun && (f.force || !disrupts)
+	if disrupts && !f.force {
+		harms, flags = append(harms, "interrupt traffic"), append(flags, "--force")
+	}
+	wouldApply := f.dryRun && len(harms) == 0
 	if change.Applied || wouldApply {
 		return nil
 	}
 	refused := &cliapp.Error{Exit: cliapp.ExitRefused, Kind: "REFUSED",
-		Message: "nothing was changed, because this would interrupt traffic; fix what is listed, or use --force"}
+		Message: "nothing was changed, because this would " + strings.Join(harms, " and ") + "; fix what is listed, or use " + strings.Join(flags, " and ")}
 	if a.JSON {
 		refused.Kind = cliapp.KindReported
 	}

@@ -11,7 +11,7 @@ import (
 var errLastDrain = errors.New("--last-drain-timeout expired, and no other endpoint can serve")
 
 // limitLastDrain cancels a drain that has outlasted LastDrainTimeout as soon as the service has no
-// endpoint for new requests. Without a current snapshot, the drain continues.
+// endpoint for new requests. Without a current snapshot that lists the endpoints, the drain continues.
 func (s *supervisor) limitLastDrain(ctx context.Context, cancel context.CancelCauseFunc) {
 	if s.LastDrainTimeout == 0 || backoff.Sleep(ctx, s.LastDrainTimeout) != nil {
 		return
@@ -20,7 +20,8 @@ func (s *supervisor) limitLastDrain(ctx context.Context, cancel context.CancelCa
 	for {
 		changed := service.Changed()
 		trace, err := service.Explain(dona.Request{})
-		if err == nil && trace.Result.Error != "" && !service.Status().Stale {
+		nothingServes := err == nil && trace.Result.Error != "" && !trace.Unplaced
+		if nothingServes && !service.Status().Stale {
 			cancel(errLastDrain)
 			return
 		}
