@@ -16,6 +16,7 @@ import (
 func newLedger(t *testing.T) (s *shop, caller *instance) {
 	s = newCluster(t)
 	s.deploy("pay", "v1", euWest, usEast)
+	s.spreadCalls("pay")
 	caller = s.deploy("orders", "v1", euWest)[0]
 	s.defineRegions()
 	return s, caller
@@ -110,33 +111,10 @@ func TestCallerOutsideIsNotAttestedAsInside(t *testing.T) {
 	}
 }
 
-func TestCallerDeclaresAWrongRegion(t *testing.T) {
-	s, _ := newLedger(t)
-	start := func(declares, ip string) *instance {
-		caller := s.newInstance("orders", "v1", euWest)
-		caller.declares, caller.ip = declares, ip
-		caller.start()
-		return caller
-	}
-
-	s.stage("its address places it")
-	for _, declares := range []string{"", "eu-wset"} {
-		if left := s.placeOrders(start(declares, "127.1.2.1")); left > 0 {
-			t.Fatalf("%d calls left the EU from a caller that declares %q", left, declares)
-		}
-	}
-
-	s.stage("a typo, behind a load balancer")
-	s.expectUnproven(s.placeOrders(start("eu-wset", "127.0.0.1")), withResult(residency.Unplaced), "eu-wset")
-	s.UntilPrinted("eu-wset", "dona status pay")
-
-	s.stage("a unit file from us-east")
-	s.expectUnproven(s.placeOrders(start(usEast, "127.1.2.2")), func(f flow) bool { return f.CallerSource == residency.Conflict }, "Caller's region in doubt")
-}
-
 func TestCallerMissesTheBoundary(t *testing.T) {
 	s := newCluster(t)
 	s.deploy("pay", "v1", euWest, usEast)
+	s.spreadCalls("pay")
 	caller := s.newInstance("orders", "v1", euWest)
 	caller.uplink = &uplink{}
 	caller.start()

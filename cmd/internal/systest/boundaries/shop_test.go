@@ -65,10 +65,16 @@ func newShop(t *testing.T) *shop {
 	s := newCluster(t)
 	for _, service := range slices.Backward(chain) {
 		s.deploy(service, "v1", regions...)
+		s.spreadCalls(service)
 	}
 	s.startEdge(euWest)
 	s.startEdge(usEast)
 	return s
+}
+
+// spreadCalls stops callers from preferring their own region, so that only a boundary keeps them in the EU.
+func (s *shop) spreadCalls(service string) {
+	s.dona("policy set", service, "--strategy", "least-connections")
 }
 
 // newBoundedShop is newShop with the boundary eu, and with customers at both proxies.
@@ -81,9 +87,11 @@ func newBoundedShop(t *testing.T) *shop {
 
 // defineRegions has all of the shop's configuration for residency.
 func (s *shop) defineRegions() {
-	s.dona("region set eu-west --boundary eu --network 127.1.0.0/16")
-	s.dona("region set eu-central --boundary eu --network 127.2.0.0/16")
-	s.dona("region set us-east --network 127.3.0.0/16")
+	for _, region := range regions {
+		s.dona("region set", region, "--network", network(region)+".0.0/16")
+	}
+	s.dona("region set eu-west --boundary eu")
+	s.dona("region set eu-central --boundary eu")
 	s.awaitWatchers()
 }
 

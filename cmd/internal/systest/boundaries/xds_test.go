@@ -39,6 +39,15 @@ func TestStockXDSClient(t *testing.T) {
 	eu.await(euWest, euCentral)
 	us.await(usEast)
 
+	s.stage("a mistyped region")
+	typo := s.startXDSClient(program, "eu-wst")
+	if results := slices.Compact(typo.call()); !slices.Equal(results, []string{permissionDenied}) {
+		t.Errorf("the calls of an unplaced client must be denied, got %v", results)
+	}
+	s.UntilPrinted("dona region set eu-wst", "dona status web")
+	s.dona("region set eu-wst --boundary eu")
+	typo.await(euWest)
+
 	s.stage("a canary outside")
 	s.dona("policy set web --hold-new-variants")
 	s.serveGRPC("v2", usEast)
