@@ -68,10 +68,17 @@ func (a *attempt) misrouted() bool {
 	return pageUnknown || v.olderPage || v.HasOtherTag(a.pick.Endpoint.Variant)
 }
 
+// abandonedSearch reports whether the caller gave up during a search. It had already waited for another
+// variant, and a search's misses do not count, so counting these would make the searched variant look worse.
+func (a *attempt) abandonedSearch(result flight.Result) bool {
+	searching := a.purpose == purpose.Search || a.purpose == purpose.BlindSearch
+	return searching && result.Class == flight.Abandoned && a.resp == nil
+}
+
 // report ends the pick of an attempt, unless its outcome says nothing about its variant.
 func (a *attempt) report(result flight.Result, sample report.Sample) {
 	v, variant := a.hop.visit, a.pick.Endpoint.Variant
-	if v.lostSession(a.resp, variant) {
+	if v.lostSession(a.resp, variant) || a.abandonedSearch(result) {
 		a.pick.Cancel()
 		return
 	}

@@ -42,11 +42,15 @@ func TestBackendVerdicts(t *testing.T) {
 		lowRate     = func(p *backendPlan) { p.rate = 3 }
 		noTraffic   = func(p *backendPlan) { p.rate = 0 }
 		bothHang    = func(p *backendPlan) { p.event = backendEvent{kind: sharedHangs, size: 0.03} }
-		hedged      = func(p *backendPlan) { p.hedgeAfter = 55 * time.Millisecond }
-		startsCold  = func(p *backendPlan) { p.event = backendEvent{kind: coldStart, size: 20, duration: 40 * time.Second} }
-		closedTabs  = func(p *backendPlan) { p.closedTabs = 0.05 }
-		longPolls   = func(p *backendPlan) { p.longPolls = 0.2 }
-		aBitSlower  = func(p *backendPlan) { p.event = backendEvent{kind: slightlySlower, size: 1.2} }
+		slowMisses  = func(p *backendPlan) {
+			p.notFound = 0.2
+			p.event = backendEvent{kind: sharedTail, size: 0.05, duration: 1600 * time.Millisecond}
+		}
+		hedged     = func(p *backendPlan) { p.hedgeAfter = 55 * time.Millisecond }
+		startsCold = func(p *backendPlan) { p.event = backendEvent{kind: coldStart, size: 20, duration: 40 * time.Second} }
+		closedTabs = func(p *backendPlan) { p.closedTabs = 0.05 }
+		longPolls  = func(p *backendPlan) { p.longPolls = 0.2 }
+		aBitSlower = func(p *backendPlan) { p.event = backendEvent{kind: slightlySlower, size: 1.2} }
 
 		shortSteps = func(r *donav1.StartRolloutRequest) { r.Schedule, r.Steps, r.StepSeconds = nil, []uint32{50, 100}, 15 }
 		errorsOf   = func(share float64) defect { return defect{kind: serverErrors, share: share} }
@@ -86,6 +90,7 @@ func TestBackendVerdicts(t *testing.T) {
 		{name: "both versions miss gRPC deadlines equally", seed: 19, plan: plainBackend(defect{}, bothHang, grpc5s), want: promoted},
 		{name: "hedged calls to a slightly slower version", seed: 20, plan: plainBackend(defect{}, hedged, aBitSlower, grpc5s), want: promoted},
 		{name: "hedged calls in a cold start", seed: 24, plan: plainBackend(defect{}, hedged, startsCold, http3s), want: promoted},
+		{name: "callers give up while the proxy repeats a slow 404", seed: 26, plan: plainBackend(defect{}, stickyProxy, slowMisses, http3s), want: promoted},
 		{name: "closed tabs", seed: 21, plan: plainBackend(defect{}, closedTabs), want: promoted},
 		{name: "long polls", seed: 22, plan: plainBackend(defect{}, longPolls, http3s), want: promoted},
 		{name: "one client is refused", seed: 23, plan: plainBackend(defect{kind: customerRefused, share: 1}, withLargeCustomer), want: promoted},
