@@ -1,4 +1,4 @@
-package samezone
+package spill
 
 import (
 	"cmp"
@@ -59,7 +59,7 @@ type zones []*zone
 // newZones works out how much each zone can serve. It uses the utilization of all
 // endpoints together, which spilling does not change. A zone's own utilization would
 // make the plan oscillate.
-func newZones(config Config, endpoints []*pluginv1.Candidate, demand map[string]float64) zones {
+func newZones(config Options, endpoints []*pluginv1.Candidate, demand map[string]float64) zones {
 	sized := !slices.ContainsFunc(endpoints, func(c *pluginv1.Candidate) bool { return c.Capacity == 0 })
 	measured := !slices.ContainsFunc(endpoints, func(c *pluginv1.Candidate) bool { return c.Requests > 0 && c.Utilization == 0 })
 	byName := map[string]*zone{}
