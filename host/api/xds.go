@@ -109,6 +109,7 @@ func (s *ControlPlane) serveADS(ctx context.Context, stream grpc.ServerStream) e
 	client := presence.Client{Origin: origin, Kind: presence.XDS, Name: first.Node.Id, Service: xdsService(ctx, first.Node)}
 	return s.xds.Serve(ctx, xds.Client{
 		Stream: stream, Feeds: s.Feeds, Watchers: s.Watchers, Actor: actor(ctx), View: service.CallerView(origin.Region, origin.IP),
+		Region: service.CallerRegion(origin.Region, origin.IP),
 		Authorize: func(ctx context.Context, name string, watch func(context.Context) error, deny func()) error {
 			// Its calls are a gap anyway, so a broken stream adds none.
 			defer s.Presence.Join(client, name, 0)(true)

@@ -358,7 +358,7 @@ func (c *Controller) scene(tx store.ReadTx, service string) (*scene, error) {
 	}
 	if s.state.inStep() {
 		traffic, err := calls.LoadTraffic(tx, service, s.record, s.counts, c.o.WallClock())
-		if err == nil && s.evidence.fleet.Bounded {
+		if err == nil && s.evidence.fleet.HasRegions {
 			err = calls.LoadAlike(tx, service, s.record, &traffic, c.o.WallClock())
 		}
 		if err != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/rehearsal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -227,9 +228,11 @@ func (c *Controller) request(tx store.ReadTx, key evalKey, r *statev1.Rollout, s
 // addTargets adds what a check requires to send requests of its own to the variants.
 func (c *Controller) addTargets(tx store.ReadTx, req *pluginv1.EvaluateRequest, spec *donav1.StartRolloutRequest) error {
 	var errs [5]error
-	addresses := func(variant, other string) ([]string, error) {
+	var apart bool
+	addresses := func(variant, other string) (list []string, err error) {
 		if rehearsal.IsCheck(req.Query) {
-			return c.variants.ComparableAddresses(tx, req.Service, variant, other)
+			list, apart, err = c.variants.ComparableAddresses(tx, req.Service, variant, other)
+			return list, err
 		}
 		return c.variants.Addresses(tx, req.Service, variant)
 	}
@@ -238,6 +241,9 @@ func (c *Controller) addTargets(tx store.ReadTx, req *pluginv1.EvaluateRequest, 
 	req.StableAddresses, errs[2] = addresses(req.StableVariant, req.CanaryVariant)
 	req.Rehearsal, errs[3] = c.rehearsalInput(tx, req.Service, spec)
 	errs[4] = addOwnAccepted(tx, req)
+	if apart && req.Rehearsal != nil { // it would measure the host's distance from each variant
+		req.Rehearsal.Accepted = append(req.Rehearsal.Accepted, classify.Slow.String())
+	}
 	return cmp.Or(errs[:]...)
 }
 

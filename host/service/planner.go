@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/host/internal/domain/planner"
+	"github.com/dodona-project/dodona/host/internal/state/regions"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -41,8 +42,9 @@ func NewPlanner(plane *Plane, compiler Compiler, log hclog.Logger) *Planner {
 
 // Run plans until ctx ends and waits for the compilations in flight.
 func (p *Planner) Run(ctx context.Context) error {
+	regionChanges := store.WatchKeys(ctx, p.plane.store, regions.Key, func(key string) (string, bool) { return key, key == regions.Key })
 	planner.Run(ctx, planner.Options{
-		Store: p.plane.store, Source: &planSource{plane: p.plane, changes: p.plane.WatchScopes(ctx), seen: map[string]planStamp{}},
+		Store: p.plane.store, Source: &planSource{plane: p.plane, changes: p.plane.WatchScopes(ctx), regions: regionChanges, seen: map[string]planStamp{}},
 		Compiler: p.compiler, Retry: p.compiler.Changed(), Changes: p.plane.store.Watch(ctx, "svc/"),
 		Kind: "service", Host: p.plane.host, Interval: 100 * time.Millisecond, Logger: p.log,
 	})
@@ -62,6 +64,7 @@ func (p *Plane) WatchScopes(ctx context.Context) *store.Changes {
 type planSource struct {
 	plane   *Plane
 	changes *store.Changes
+	regions *store.Changes
 	seen    map[string]planStamp
 	loads   cache[loadSample]
 }
@@ -75,12 +78,15 @@ type planStamp struct {
 // planShape is unaffected by a weight change, which rewrites the head with the same
 // content.
 type planShape struct {
-	head            string
-	policy, removed uint64
+	head                     string
+	policy, removed, regions uint64
 }
 
 func (s *planSource) Poll(ctx context.Context) (map[string]planner.Change, error) {
 	services, all := s.changes.Take()
+	if changed, lost := s.regions.Take(); lost || len(changed) > 0 {
+		all = true
+	}
 	if !all && len(services) == 0 {
 		return nil, nil
 	}
@@ -128,21 +134,21 @@ func readStamps(tx store.ReadTx, services []string) (map[string]planStamp, error
 	for _, service := range services {
 		keys = append(keys, headKey(service), policyKey(service), removedKey(service))
 	}
-	records, err := tx.GetMany(keys...)
+	records, err := tx.GetMany(append(keys, regions.Key)...)
 	if err != nil {
 		return nil, err
 	}
 	stamps := make(map[string]planStamp, len(services))
 	for i, service := range services {
 		head, policy, removed := records[3*i], records[3*i+1], records[3*i+2]
-		stamps[service] = planStamp{head.Version, planShape{string(head.Value), policy.Version, removed.Version}}
+		stamps[service] = planStamp{head.Version, planShape{string(head.Value), policy.Version, removed.Version, records[len(keys)].Version}}
 	}
 	return stamps, nil
 }
 
 func (s *planSource) Read(ctx context.Context, service string, freshLoad bool) (in planner.Input, err error) {
 	err = s.plane.store.View(ctx, func(tx store.ReadTx) error {
-		if _, err := tx.GetMany(policyKey(service), headKey(service), zonesKey(service)); err != nil {
+		if _, err := tx.GetMany(policyKey(service), headKey(service), zonesKey(service), regions.Key); err != nil {
 			return err
 		}
 		policy, err := s.plane.Policy(tx, service)
@@ -159,7 +165,13 @@ func (s *planSource) Read(ctx context.Context, service string, freshLoad bool) (
 		}
 		in = planner.Input{Strategy: cmp.Or(policy.Strategy, DefaultStrategy), Config: policy.StrategyConfig,
 			AllowedRegions: policy.GetResidency().GetAllowedRegions()}
-		if in.CallerZones, err = callerZones(tx, service); err != nil {
+		zones, callerRegions, err := callerZones(tx, service)
+		if err != nil {
+			return err
+		}
+		in.CallerZones = zones
+		in.Locality, err = locality(tx, policy, callerRegions)
+		if err != nil {
 			return err
 		}
 		for _, e := range endpoints {

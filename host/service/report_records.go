@@ -62,7 +62,7 @@ func (reportRecords) StatsKeys(service string, s *reports.Stats) []string {
 	for flag := range s.Uses {
 		keys = append(keys, exposureKey(service, flag))
 	}
-	if len(s.Zones) > 0 {
+	if len(s.Zones)+len(s.Regions) > 0 {
 		keys = append(keys, zonesKey(service))
 	}
 	return keys
@@ -90,8 +90,13 @@ func (r reportRecords) WriteCalls(tx store.Tx, service string, calls []*donav1.C
 	return nil
 }
 
+func (reportRecords) CallerRegions(tx store.ReadTx, service string) (map[string]uint64, error) {
+	_, regions, err := callerZones(tx, service)
+	return regions, err
+}
+
 func (reportRecords) WriteUsage(tx store.Tx, service string, s *reports.Stats, wall time.Time) error {
-	if err := countZones(tx, service, s.Zones); err != nil {
+	if err := countZones(tx, service, s.Zones, s.Regions); err != nil {
 		return err
 	}
 	return addExposures(tx, service, s.Exposures, s.Uses, wall)

@@ -38,6 +38,9 @@ func Codec() encoding.CodecV2 {
 type codec struct{ encoding.CodecV2 }
 
 func (c codec) Marshal(v any) (mem.BufferSlice, error) {
+	if f, ok := v.(*Frame); ok && len(f.suffix) > 0 {
+		return mem.BufferSlice{mem.SliceBuffer(f.data), mem.SliceBuffer(f.suffix)}, nil
+	}
 	if e, ok := v.(Encoded); ok {
 		// A SliceBuffer belongs to no pool: freeing it is a no-op, so many
 		// streams may hold the same bytes.

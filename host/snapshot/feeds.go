@@ -164,6 +164,9 @@ type Watcher struct {
 	// View names the one of a version's Built.Views that this watcher gets. If it is nil, or
 	// there is no view of that name, the watcher gets the snapshot itself.
 	View func(*Built) string
+	// Suffix returns fields that only this watcher gets, in every frame of a version. It may be
+	// nil, or return nil.
+	Suffix func(*Built) proto.Message
 }
 
 // Subscribe opens a subscription to name, which need not exist yet. It must be
@@ -189,7 +192,7 @@ func (f *Feeds) Subscribe(name string, w Watcher) (*Subscription, error) {
 	fd.watchers++
 	f.metrics.watchers.Inc()
 	fd.applied.joined(w.Client)
-	return &Subscription{feed: fd, client: w.Client, last: w.LastVersion, lastChecksum: w.LastChecksum, delta: w.AcceptDelta, choose: w.View}, nil
+	return &Subscription{feed: fd, client: w.Client, last: w.LastVersion, lastChecksum: w.LastChecksum, delta: w.AcceptDelta, choose: w.View, suffix: w.Suffix}, nil
 }
 
 // drop removes a feed that nobody watches; false when somebody does.

@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -36,10 +37,16 @@ type Frame struct {
 	Unchanged bool   // the watcher holds this version: the frame carries no content
 	Base      uint64 // not 0: a delta, for a watcher that holds this version
 	data      []byte
+	suffix    []byte // see Watcher.Suffix
 }
 
 // EncodedMessage returns the frame's bytes on the wire. They must not be changed.
-func (f *Frame) EncodedMessage() []byte { return f.data }
+func (f *Frame) EncodedMessage() []byte {
+	if len(f.suffix) == 0 {
+		return f.data
+	}
+	return slices.Concat(f.data, f.suffix)
+}
 
 // published is what a feed offers: a version, and a channel that is closed when a
 // newer one takes its place. There is one for all watchers of a name, and nothing

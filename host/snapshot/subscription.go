@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync/atomic"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 )
 
 // A Subscription is one watcher's place in a feed. It remembers which version it
@@ -21,8 +23,9 @@ type Subscription struct {
 	seen         uint64 // version handed out last
 	closed       atomic.Bool
 
-	choose func(*Built) string // see Watcher.View
-	view   string              // that of the frame handed out last; empty = the snapshot itself
+	suffix func(*Built) proto.Message // see Watcher.Suffix
+	choose func(*Built) string        // see Watcher.View
+	view   string                     // that of the frame handed out last; empty = the snapshot itself
 }
 
 // Next waits for a version newer than the last one and returns its frame: always
@@ -52,7 +55,7 @@ func (s *Subscription) Next(ctx context.Context) (*Frame, error) {
 					frame = fd.feeds.since(fd.name, selected, s.seen)
 				}
 				s.seen, s.view = cur.built.Version, view
-				return frame, nil
+				return s.withSuffix(frame, cur.built)
 			}
 			changed = cur.superseded
 		}
@@ -117,7 +120,7 @@ func (s *Subscription) first(ctx context.Context, cur *published) (*Frame, error
 	}
 	s.begun, s.seen, s.lastChecksum = true, cur.built.Version, nil
 	s.view = view
-	return frame, nil
+	return s.withSuffix(frame, cur.built)
 }
 
 // fromTheFuture serves a client that holds a newer version than is published

@@ -35,6 +35,7 @@ type Outcome struct {
 
 	WorkedBefore bool // the page did, on an earlier version
 	Uncompared   bool // the other version has no matching call in the region that served it, so it proves nothing
+	Distant      bool // it left its caller's region, unlike the other version's calls, so it is never slow
 }
 
 // Served reports whether the outcome shows that its page works.

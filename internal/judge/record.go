@@ -80,12 +80,14 @@ func (r *Record) NextUsual() []byte {
 
 // symptomOf returns the symptom under which an outcome is counted.
 func symptomOf(o Outcome, usual row) classify.Symptom {
-	switch median := usual.median(); {
+	median := usual.median()
+	timed := median > 0 && !o.Distant
+	switch {
 	case o.submitsForm():
 		return classify.None
 	case o.Symptom == classify.Redirect && o.Sample.GetRedirect() == classify.ToLocalhost:
 		return classify.RedirectLoop // both lead nowhere, also on a page that is meant to redirect
-	case o.Symptom == classify.None && median > 0 && classify.IsSlow(o.Latency, max(median, noticeable)):
+	case o.Symptom == classify.None && timed && classify.IsSlow(o.Latency, max(median, noticeable)):
 		return classify.Slow
 	}
 	return o.Symptom

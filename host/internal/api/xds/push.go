@@ -76,8 +76,8 @@ func (st *stream) pushKind(k kind) error {
 // current unless that is an intermediate version.
 func (st *stream) render(k kind, w *watch) resource {
 	t, key := w.target, resourceKey{kind: k, name: w.name, legacy: st.legacy}
-	if k == eds && slices.ContainsFunc(t.config.plan.GetZonePlans(), func(z *donav1.ZonePlan) bool { return z.Zone == st.zone }) {
-		key.zone = st.zone
+	if k == eds && slices.ContainsFunc(t.config.plan.GetZonePlans(), func(z *donav1.ZonePlan) bool { return z.Zone == t.zone }) {
+		key.zone = t.zone
 	}
 	if k == rds {
 		if routes, needed := st.warmUp(w, key); needed {

@@ -35,6 +35,7 @@ type Client struct {
 	Watchers *watchers.Roster // optional
 	Actor    string
 	View     func(*snapshot.Built) string // selects the client's boundary; optional
+	Region   func(*snapshot.Built) string // places the client; optional
 	// Authorize runs watch, with a context that ends when the client loses access to the
 	// service, and calls deny whenever it has none. It returns on any other error.
 	Authorize func(ctx context.Context, service string, watch func(context.Context) error, deny func()) error

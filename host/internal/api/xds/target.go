@@ -25,6 +25,7 @@ type target struct {
 	watches []*watch
 	config  *config // nil until a snapshot or a denial arrives
 	version uint64  // of config, or the version that the client reconnected with
+	zone    string  // the client's, in the terms of config's plan
 
 	routed    *config   // the source of the routes that the client has
 	warmUntil time.Time // while new routes are held back
@@ -98,13 +99,17 @@ func (st *stream) follow(ctx context.Context, t *target, watcher snapshot.Watche
 		}()
 	}
 	for {
-		c := shared.config(sub.Newest().Carry.(*service.Snapshot).Config)
+		built := sub.Newest()
+		c, zone := shared.config(built.Carry.(*service.Snapshot).Config), st.zone
+		if c.byRegion && st.Region != nil {
+			zone = st.Region(built)
+		}
 		if first && c.version != 0 {
 			first = false
 			st.Record(ctx, caller)
 		}
 		st.update(ctx, func() error {
-			t.config, t.version = c, c.version
+			t.config, t.version, t.zone = c, c.version, zone
 			return nil
 		})
 		if _, err := sub.Next(ctx); err != nil {

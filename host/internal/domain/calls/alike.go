@@ -23,19 +23,21 @@ func hasAlike(tx store.ReadTx, service string) (bool, error) {
 }
 
 // addAlike counts the calls that the rollout can compare, and returns them, or nil if that is all calls.
-// It begins when a variant runs inside a boundary, and continues if that changes, because the totals stay skewed.
+// It begins when callers prefer their region or a variant runs inside a boundary, and continues if that
+// changes, because the totals stay skewed.
 func (b *Batch) addAlike(tx store.Tx, r *statev1.Rollout, all *statev1.StepCounts) (*Batch, error) {
 	if b.placement == nil {
 		return nil, nil
 	}
 	canary, stable := r.GetSpec().GetCanaryVariant(), r.GetSpec().GetStableVariant()
 	begun, err := hasAlike(tx, b.Service)
-	if err != nil || !begun && !b.placement.inBoundary(canary, stable) {
+	skewed := begun || b.placement.Local || b.placement.inBoundary(canary, stable)
+	if err != nil || !skewed {
 		return nil, err
 	}
 	alike, uncompared := *b, *b
 	alike.Service, uncompared.Service = alikeName(b.Service), uncomparedName(b.Service)
-	paired, unpaired := b.placement.pair(canary, stable).divide(b.Calls)
+	paired, unpaired := b.placement.pair(canary, stable).divide(b.Calls, b.Abandoned)
 	alike.Calls, uncompared.Calls = counted(paired), counted(unpaired)
 	counts, err := LoadCounts(tx, alike.Service, r)
 	if err != nil {
@@ -53,7 +55,7 @@ func (b *Batch) addAlike(tx store.Tx, r *statev1.Rollout, all *statev1.StepCount
 	return &alike, err
 }
 
-// LoadAlike completes the evidence of a rollout to which boundaries apply.
+// LoadAlike completes the evidence of a rollout while regions are defined.
 func LoadAlike(tx store.ReadTx, service string, r *statev1.Rollout, t *verdict.Traffic, wall time.Time) error {
 	if begun, err := hasAlike(tx, service); err != nil || !begun {
 		return err

@@ -165,10 +165,13 @@ func (b *Batch) addToRelease(stored *statev1.ReleaseOutcomes, sampled []*donav1.
 	defer record.Flush()
 	notes := map[*donav1.CallSample]judge.Note{}
 	bounded := b.placement.inBoundary(append([]string{stored.Variant}, stored.Earlier...)...)
+	local := b.placement != nil && b.placement.Local
 	placed := b.placement.pair(stored.Variant, stored.Earlier...)
 	for _, call := range sampled {
 		o := b.outcomeOf(call, statuses)
-		o.Uncompared = bounded && rand.Float64() >= placed.overlap(call)
+		unmatched := (bounded || local) && rand.Float64() >= placed.overlap(call)
+		o.Uncompared = unmatched && !placed.comparesUntimed(call)
+		o.Distant = unmatched && local && placed.isDistant(call)
 		o.Old = call.GetVariant() != stored.Variant
 		isControl := slices.Contains(stored.Earlier, call.GetVariant()) && !o.Uncompared
 		if o.Old && !isControl {

@@ -1,6 +1,7 @@
 package planner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spill"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -30,6 +32,7 @@ const (
 type records struct {
 	plan     *statev1.PlanState
 	corrupt  bool // the plan record
+	outdated bool // the plan, whatever its digests are
 	planning *statev1.Planning
 	nowMs    int64
 }
@@ -82,6 +85,12 @@ func (p *planner) update(ctx context.Context, scope string, h *history) (again t
 	if want.input, err = in.digest(); err != nil {
 		return 0, err
 	}
+	// The regions are not part of the digest. A plan that depends on them is refreshed, so only
+	// gaining or losing its region plans has to cause a compilation.
+	previous := stored.plan.Plan
+	if regional := len(in.regionPlans(previous, previous)) > 0; regional != (len(previous.GetRegionPlans()) > 0) {
+		stored.outdated = true
+	}
 	if compile, again := p.decide(stored, want, h); !compile {
 		return again, nil
 	}
@@ -104,7 +113,9 @@ func (p *planner) update(ctx context.Context, scope string, h *history) (again t
 			p.Logger.Warn("the strategy returned no plan; keeping the last good one", p.Kind, scope, "strategy", in.Strategy, "error", failure)
 		}
 		h.failed = true
-		return failureDelay, p.save(ctx, scope, claim, fallback(stored.plan.Plan, in.Strategy, failure), nil, 0)
+		next := fallback(previous, in.Strategy, failure)
+		next.Plan.RegionPlans = in.regionPlans(next.Plan, previous)
+		return failureDelay, p.save(ctx, scope, claim, next, nil, 0)
 	}
 	// If the plugin was replaced meanwhile, either version may have made the plan.
 	if now := p.pluginDigest(in.Strategy); now != want.plugin && now != unknown && want.plugin != unknown {
@@ -114,11 +125,14 @@ func (p *planner) update(ctx context.Context, scope string, h *history) (again t
 		refresh = max(refresh, minRefresh)
 	}
 	next := &statev1.PlanState{Plan: proto.CloneOf(plan), Strategy: in.Strategy, Note: "accepted from " + in.Strategy}
-	next.Plan.Strategy = in.Strategy
+	next.Plan.Strategy, next.Plan.RegionPlans = in.Strategy, in.regionPlans(plan, previous)
+	if soon := spill.Refresh(h.candidates); len(next.Plan.RegionPlans) > 0 {
+		refresh = min(cmp.Or(refresh, soon), soon)
+	}
 	if err := p.save(ctx, scope, claim, next, want.encode(), refresh); err != nil {
 		return 0, err
 	}
-	h.notePlan(plan)
+	h.notePlan(next.Plan)
 	h.verify(want)
 	return refresh, nil
 }
@@ -140,7 +154,7 @@ func (p *planner) decide(r records, want digests, h *history) (compile bool, aga
 	skew := want.plugin != unknown && have.plugin != want.plugin
 	upgraded := skew && h.verified.plugin != want.plugin
 	restarted := n.Host == p.Host && n.Process != p.process
-	sameInput := have.input == want.input
+	sameInput := have.input == want.input && !r.outdated
 	expired := n.RefreshMs != 0 && n.RefreshMs <= r.nowMs
 	switch {
 	case sameInput && !expired && !upgraded && !restarted && r.plan.Plan != nil:

@@ -54,6 +54,8 @@ type Input struct {
 	// Like load, these reach the plugin with the next compilation and do not cause one.
 	CallerZones    map[string]uint64
 	AllowedRegions []string
+
+	Locality *Locality // nil: callers do not prefer their region
 }
 
 // A Source is one plane's side of planning. All methods but Poll may be called
@@ -119,7 +121,7 @@ type history struct {
 	strategy   string
 	candidates int
 	weighted   bool              // the plan has weights, or is not known
-	generic    bool              // the plan has no weights, tiers or zone plans
+	generic    bool              // the plan has no weights, tiers, zone plans or region plans
 	failed     bool              // the plugin returned no plan
 	verified   digests           // with which the plan was last compiled here or found current
 	yielded    time.Time         // when a compilation was left to a host with another plugin version
@@ -129,7 +131,7 @@ type history struct {
 func (h *history) notePlan(plan *donav1.Plan) {
 	h.weighted = plan == nil || len(plan.Weights) > 0 || len(plan.GroupWeights) > 0 ||
 		slices.ContainsFunc(plan.ZonePlans, func(z *donav1.ZonePlan) bool { return len(z.Weights) > 0 })
-	h.generic = !h.weighted && len(plan.GroupTiers)+len(plan.ZonePlans) == 0
+	h.generic = !h.weighted && len(plan.GroupTiers)+len(plan.ZonePlans)+len(plan.RegionPlans) == 0
 }
 
 // spacing is the minimum time between two compilations.

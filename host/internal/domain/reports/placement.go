@@ -12,7 +12,7 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// With boundaries, a rollout has to know where each call came from, and where it was served.
+// With regions, a rollout has to know where each call came from, and where it was served.
 
 // sent are the calls of one report, with the place of their caller.
 type sent struct {
@@ -37,23 +37,31 @@ func (r *Ingester) countCalls(tx store.Tx, service string, s *Stats, abandoned b
 	return r.o.Counter.Report(tx, service, batch.Calls, wall)
 }
 
-// locate returns nil if no boundary applies to the service.
+// locate returns nil if no region is defined.
 func (r *Ingester) locate(tx store.ReadTx, service string, reports []sent) (*calls.Placement, error) {
 	table, tableErr := regions.Load(tx)
 	s, serviceErr := r.o.Services.Load(tx, service)
 	plan, err := r.o.Services.Plan(tx, service)
-	applies := len(table.Boundaries()) > 0 && !s.Policy.GetCrossBoundary()
-	if err := cmp.Or(tableErr, serviceErr, err); err != nil || !applies {
+	if err := cmp.Or(tableErr, serviceErr, err); err != nil || !table.Defined() {
 		return nil, err
 	}
 	p := &calls.Placement{Table: table, Endpoints: map[string]string{}, Callers: map[*donav1.CallOutcome]calls.Caller{}}
+	p.Exempt, p.Local = s.Policy.GetCrossBoundary(), len(plan.GetPlan().GetRegionPlans()) > 0
+	if p.Local {
+		p.CallerCalls, err = r.o.Services.CallerRegions(tx, service)
+		if err != nil {
+			return nil, err
+		}
+	}
 	allowed := s.Policy.GetResidency().GetAllowedRegions()
 	p.Cells = slices.DeleteFunc(slices.Clone(s.Head.GetCells()), func(c *statev1.Cell) bool {
 		return len(allowed) > 0 && !slices.Contains(allowed, c.Region)
 	})
 	var ids []string
 	for _, report := range reports {
-		caller := calls.Caller{Place: report.caller, PrefersLocal: report.hasZone && len(plan.GetPlan().GetZonePlans()) > 0}
+		prefersZone := report.hasZone && len(plan.GetPlan().GetZonePlans()) > 0
+		prefersRegion := p.Local && table.Get(report.caller.Region) != nil
+		caller := calls.Caller{Place: report.caller, PrefersLocal: prefersZone || prefersRegion}
 		for _, call := range slices.Concat(report.calls, report.abandoned) {
 			p.Callers[call] = caller
 			if call.EndpointId != "" {

@@ -30,7 +30,9 @@ type Services interface {
 	StatsKeys(service string, s *Stats) []string
 	// WriteCalls adds calls to the load of their endpoints.
 	WriteCalls(tx store.Tx, service string, calls []*donav1.CallOutcome) error
-	// WriteUsage records the callers' zones and the use of flags.
+	// CallerRegions returns the recent calls by their caller's region.
+	CallerRegions(tx store.ReadTx, service string) (map[string]uint64, error)
+	// WriteUsage records the callers' regions and zones, and the use of flags.
 	WriteUsage(tx store.Tx, service string, s *Stats, wall time.Time) error
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/state/regions"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/residency"
 )
 
 const (
@@ -33,7 +34,7 @@ type stats struct {
 	exposures        []*donav1.Exposure
 	uses             []*donav1.FlagUse
 	zone             string         // the caller's
-	place            *regions.Place // likewise; nil without boundaries
+	place            *regions.Place // likewise; nil without regions
 }
 
 func (s *stats) size() int { return len(s.calls) + len(s.abandoned) + len(s.exposures) + len(s.uses) }
@@ -44,9 +45,10 @@ type Stats struct {
 	Exposures map[Exposure]uint64
 	Uses      map[string]uint64 // the type errors of each evaluated flag, including those in Exposures
 	Zones     map[string]uint64 // calls by their caller's zone
+	Regions   map[string]uint64 // and by its region, if that is defined
 
 	abandoned []*donav1.CallOutcome
-	sent      []sent    // empty without boundaries
+	sent      []sent    // empty without regions
 	due       time.Time // when they must leave the buffer; zero for the next flush
 }
 
@@ -60,9 +62,13 @@ func (m *Stats) add(parts []stats) {
 		if s.place != nil && len(s.calls)+len(s.abandoned) > 0 {
 			m.sent = append(m.sent, sent{s.calls, s.abandoned, *s.place, s.zone != ""})
 		}
-		if s.zone != "" {
-			for _, c := range s.calls {
+		hasRegion := s.place != nil && s.place.Region != "" && s.place.Source != residency.Undefined
+		for _, c := range s.calls {
+			if s.zone != "" {
 				increment(&m.Zones, s.zone, uint64(max(c.Count, 1)))
+			}
+			if hasRegion {
+				increment(&m.Regions, s.place.Region, uint64(max(c.Count, 1)))
 			}
 		}
 		for _, e := range s.exposures {

@@ -216,7 +216,7 @@ func (t *reportTx) countItems(r *report, s *reportedService, items *serviceItems
 			return err
 		}
 	}
-	if len(t.regions.Boundaries()) > 0 {
+	if t.regions.Defined() {
 		place, err := t.placeReporter(r)
 		if err != nil {
 			return err

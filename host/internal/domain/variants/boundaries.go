@@ -6,6 +6,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/domain/coverage"
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/state/regions"
 	"github.com/dodona-project/dodona/host/store"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -22,7 +23,6 @@ func (m *Manager) addBoundaries(tx store.ReadTx, service string, r *statev1.Roll
 		return err
 	}
 	canary, stable := r.GetSpec().GetCanaryVariant(), r.GetSpec().GetStableVariant()
-	f.Bounded = true
 	withdrawn := []string{canary, r.GetFallbackVariant()} // the rollout's end quarantines its fallback
 	remaining := append(covered.Routed(withdrawn...), stable)
 	f.OnlyCanary = covered.Emptied(covered.Routed(remaining...), remaining)
@@ -49,23 +49,28 @@ func (m *Manager) addBoundaries(tx store.ReadTx, service string, r *statev1.Roll
 	return err
 }
 
-// ComparableAddresses is Addresses for a check that compares a variant with another. If boundaries apply,
-// it omits the regions that the other lacks, unless none would remain.
-func (m *Manager) ComparableAddresses(tx store.ReadTx, service, variant, other string) ([]string, error) {
-	covered, err := coverage.Load(tx, m.Service, service)
+// ComparableAddresses is Addresses for a check that compares a variant with another. If regions are defined,
+// it omits those that the other lacks. If none would remain, it omits nothing and reports that they are apart.
+func (m *Manager) ComparableAddresses(tx store.ReadTx, service, variant, other string) (addresses []string, apart bool, err error) {
+	table, err := regions.Load(tx)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	if covered == nil || m.Fleet == nil {
-		return m.Addresses(tx, service, variant)
+	if !table.Defined() || m.Fleet == nil {
+		addresses, err = m.Addresses(tx, service, variant)
+		return addresses, false, err
 	}
 	endpoints, endpointsErr := m.eligibleEndpoints(tx, service, variant)
-	regions, err := m.Fleet.EligibleRegions(tx, service, other)
-	elsewhere := func(e *statev1.EndpointState) bool { return !slices.Contains(regions, e.GetEndpoint().GetRegion()) }
-	if shared := slices.DeleteFunc(slices.Clone(endpoints), elsewhere); len(shared) > 0 {
-		endpoints = shared
+	others, err := m.eligibleEndpoints(tx, service, other)
+	hasOther := map[string]bool{}
+	for _, e := range others {
+		hasOther[e.GetEndpoint().GetRegion()] = true
 	}
-	return addressesOf(endpoints), cmp.Or(endpointsErr, err)
+	shared := slices.DeleteFunc(slices.Clone(endpoints), func(e *statev1.EndpointState) bool { return !hasOther[e.GetEndpoint().GetRegion()] })
+	if len(shared) > 0 {
+		return addressesOf(shared), false, cmp.Or(endpointsErr, err)
+	}
+	return addressesOf(endpoints), len(endpoints) > 0 && len(others) > 0, cmp.Or(endpointsErr, err)
 }
 
 // OnlyIn returns the boundaries that have endpoints of a withdrawn variant, and of none that may serve.

@@ -10,6 +10,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/domain/planner"
 	"github.com/dodona-project/dodona/host/internal/domain/rolling"
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/state/regions"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -87,9 +88,12 @@ func (m *Manager) LoadFleet(tx store.ReadTx, service string, r *statev1.Rollout,
 	stableRegions, stableErr := m.Fleet.EligibleRegions(tx, service, p.Stable)
 	canaryRegions, canaryErr := m.Fleet.EligibleRegions(tx, service, p.Canary)
 	log, logErr := m.Fleet.Crashes(tx, service)
-	if err := cmp.Or(err, stableErr, canaryErr, logErr); err != nil {
+	table, tableErr := regions.Load(tx)
+	if err := cmp.Or(err, stableErr, canaryErr, logErr, tableErr); err != nil {
 		return f, err
 	}
+	f.HasRegions = table.Defined()
+	f.OutsideBoundaries = len(table.Emptied(policy, slices.Concat(canaryRegions, stableRegions), nil)) == 0
 	f.SharesRegion = slices.ContainsFunc(canaryRegions, func(region string) bool { return slices.Contains(stableRegions, region) })
 	f.LostRegions = slices.DeleteFunc(canaryRegions, func(region string) bool {
 		return slices.Contains(stableRegions, region) || !slices.Contains(r.GetStableRegions(), region)

@@ -52,7 +52,8 @@ type Fleet struct {
 	StartupCause    string    // why the check of one of them fails
 	NeverHealthy    bool      // one has been starting for the whole progress deadline
 
-	Bounded             bool     // boundaries apply to the service
+	HasRegions          bool     // regions are defined
+	OutsideBoundaries   bool     // no boundary applies to an endpoint of either variant
 	WithoutCanary       []string // the boundaries that the promotion waits for
 	StableWithoutCanary int      // stable's endpoints in those
 	OnlyCanary          []string // the boundaries that a rollback would empty

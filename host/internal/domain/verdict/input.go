@@ -18,6 +18,8 @@ type Input struct {
 	Comparison Comparison // zero unless the gate is Compare
 	Rehearsal  Rehearsal
 	Now        time.Time
+
+	whole *Input // set by alike
 }
 
 // Progress is where a rollout is. Times are of the store's clock.

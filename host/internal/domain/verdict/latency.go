@@ -24,7 +24,7 @@ func (in *Input) latencyRatio() (Check, bool) {
 		return Check{}, false
 	}
 	c := Check{Name: latencyRatioName, Provider: Provider, Bound: fmt.Sprintf("at most %g times stable", ratio)}
-	if in.placedApart() {
+	if in.placedApart() || in.tooDistant() {
 		return c.with(Pass, "not compared, because the variants serve different regions%s", in.placementNote()), true
 	}
 	in = in.alike()

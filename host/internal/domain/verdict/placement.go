@@ -1,6 +1,7 @@
 package verdict
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 
@@ -10,7 +11,7 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// With boundaries, the variants may run in different regions and serve different callers. Absolute limits
+// With regions, the variants may run in different regions and serve different callers. Absolute limits
 // still apply to all calls, but a comparison with stable uses only Traffic.Alike.
 
 // maxUnmatchedCalls is how many calls the canary may have in a step before a complete lack of comparable
@@ -23,14 +24,25 @@ func (in *Input) alike() *Input {
 		return in
 	}
 	alike := *in
-	alike.Traffic = *in.Traffic.Alike
+	alike.Traffic, alike.whole = *in.Traffic.Alike, in
 	return &alike
+}
+
+// allCalls undoes alike.
+func (in *Input) allCalls() *Input { return cmp.Or(in.whole, in) }
+
+// tooDistant reports whether hardly any of the canary's calls can be compared by their latency.
+func (in *Input) tooDistant() bool {
+	measured := func(in *Input) uint64 { return tally.CountAbove(in.Traffic.Step.Canary.GetCounts(), 0) }
+	alike := in.alike()
+	hasBaseline := tally.CountAbove(alike.baseline().GetCounts(), 0) >= minBaseline
+	return 10*measured(alike) < measured(in) && (measured(alike) == 0 || !hasBaseline)
 }
 
 // placedApart reports whether no caller reaches both variants in the same region.
 func (in *Input) placedApart() bool {
 	alike := in.Traffic.Alike
-	if alike == nil {
+	if alike == nil || in.Fleet.OutsideBoundaries {
 		return false
 	}
 	unmatched := alike.Step.Canary.GetRequests()+alike.Step.Stable.GetRequests() == 0 && in.Counts.Total >= maxUnmatchedCalls
