@@ -34,6 +34,7 @@ type waits struct {
 }
 
 func (in *Input) waits() waits {
+	in = in.allCalls() // the open calls include the distant ones
 	baseline := in.baseline()
 	typical := cmp.Or(tally.Latency(baseline, 50), tally.Latency(in.Traffic.Step.Canary, 50))
 	// The canary's failures are assumed to be its slowest calls, and set no precedent.
