@@ -75,6 +75,7 @@ func (p *Plane) SetIngress(ctx context.Context, actor string, req *donav1.SetIng
 		Service: req.GetService(), Host: req.GetHost(), PathPrefix: cmp.Or(req.GetPathPrefix(), "/"), AllowedRegions: req.GetAllowedRegions(),
 	}
 	id := ingressID(rule.Host, rule.PathPrefix)
+	ctx = store.WithPriority(ctx, store.Critical) // see ChangesRule
 	return p.store.Update(ctx, store.Hard, func(tx store.Tx) error {
 		exists, err := p.Exists(tx, rule.Service)
 		if err != nil {

@@ -40,6 +40,9 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 	if err != nil {
 		return err
 	}
+	if ChangesRule(req) {
+		ctx = store.WithPriority(ctx, store.Critical)
+	}
 	return p.store.Update(ctx, store.Hard, func(tx store.Tx) error {
 		record, err := policyRecord(tx, req.Service)
 		if err != nil {
@@ -119,6 +122,19 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 		}
 		return p.audit.Append(tx, req.Service, audit.Entry{Kind: "policy.set", Actor: actor, Detail: detail})
 	})
+}
+
+// ChangesRule reports whether a request sets where calls may go, or who may make them. Such a
+// request may use a full store's reserve, so that an admin can always stop a leak. That includes
+// one that loosens a rule, because it may undo a mistake that has cut callers off.
+func ChangesRule(request proto.Message) bool {
+	switch req := request.(type) {
+	case *donav1.SetServicePolicyRequest:
+		return req.Residency != nil || req.ClearResidency || req.CrossBoundary != nil
+	case *donav1.SetIngressRequest, *donav1.SetSharedServiceRequest:
+		return true
+	}
+	return false
 }
 
 // noProbe asks for no checks.

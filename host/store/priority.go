@@ -16,7 +16,7 @@ const (
 	Bulk Priority = iota - 1
 	// Normal is the default. A Hard update fails with ErrFull at SpaceFull.
 	Normal
-	// Critical is for rollbacks, kill switches, leases and freeing space. These
+	// Critical is for rollbacks, kill switches, rules, leases and freeing space. These
 	// updates run first and may use the store's reserve.
 	Critical
 )

@@ -27,7 +27,7 @@ func (u Usage) Admit(d Durability, p Priority, remedy string) error {
 	switch {
 	case mayUseReserve(d == Hard, p):
 	case u.Space == SpaceFull:
-		return fmt.Errorf("%w: the reserve is kept for rollbacks, kill switches and leases; %s", ErrFull, remedy)
+		return fmt.Errorf("%w: the reserve is kept for rollbacks, kill switches, rules and leases; %s", ErrFull, remedy)
 	case u.Space == SpaceLow && p == Bulk:
 		return fmt.Errorf("%w for reports; %s", ErrFull, remedy)
 	}

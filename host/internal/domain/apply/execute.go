@@ -41,6 +41,8 @@ func (p *plan) execute(ctx context.Context, commit bool) error {
 	}
 	if commit && p.isKillSwitch() {
 		ctx = replication.Urgent(ctx)
+	} else if p.mayUseReserve() {
+		ctx = store.WithPriority(ctx, store.Critical)
 	}
 	var t transaction
 	err := p.Plane.Transact(ctx, durability, func(tx store.Tx, plane *service.Plane) error {
@@ -72,10 +74,21 @@ func (p *plan) execute(ctx context.Context, commit bool) error {
 }
 
 func (p *plan) isKillSwitch() bool {
-	return p.start == nil && p.base.exists && !slices.ContainsFunc(p.steps, func(s step) bool {
-		req, _ := s.request.(*donav1.SetFlagRequest)
-		return !req.GetDelete() && !req.GetRule().GetDisabled()
-	})
+	return p.consistsOf(step.isKillSwitch)
+}
+
+// mayUseReserve reports whether each step would work in a full store if it were sent by itself.
+func (p *plan) mayUseReserve() bool {
+	return p.consistsOf(func(s step) bool { return s.isKillSwitch() || service.ChangesRule(s.request) })
+}
+
+func (p *plan) consistsOf(kind func(step) bool) bool {
+	return p.start == nil && p.base.exists && !slices.ContainsFunc(p.steps, func(s step) bool { return !kind(s) })
+}
+
+func (s step) isKillSwitch() bool {
+	req, _ := s.request.(*donav1.SetFlagRequest)
+	return req.GetDelete() || req.GetRule().GetDisabled()
 }
 
 // transaction is one run of a plan. The store may run it several times.

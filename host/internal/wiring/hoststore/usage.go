@@ -45,7 +45,7 @@ func (h *Handle) spaceAlarms() []string {
 	case store.SpaceLow:
 		return []string{subject + " is low on space: report details are dropped; " + remedy}
 	case store.SpaceFull:
-		return []string{subject + " is full: changes other than rollbacks, kill switches and leases are rejected; " + remedy}
+		return []string{subject + " is full: only rollbacks, kill switches, revocations, leases and changes of residency or sharing are accepted; " + remedy}
 	}
 	return nil
 }
