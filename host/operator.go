@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -16,7 +17,6 @@ import (
 	"github.com/dodona-project/dodona/host/internal/wiring/hoststore"
 	"github.com/dodona-project/dodona/host/rollout"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/host/store/redis"
 )
 
 // An Operator is an admin/<name> identity, with its certificate, key and bundle in PEM.
@@ -105,20 +105,20 @@ func operatorOf(o *hostidentity.Operator, newCluster bool) *Operator {
 	return &Operator{ID: o.ID, Cert: o.Cert, Key: o.Key, Bundle: o.Bundle, Expires: o.Expires, NewCluster: newCluster}
 }
 
-// AdoptStore adopts a foreign Redis store with the configuration and data directory of
+// AdoptStore adopts a foreign store with the configuration and data directory of
 // a stopped host. It needs no certificate, which a host cannot issue on a foreign
 // store. The next host to use the store writes the audit entry. The warnings name the
 // rollouts that resume.
 func AdoptStore(ctx context.Context, c *config.Config, reason string, log hclog.Logger) (warnings []string, err error) {
-	if c.Store == "embedded" {
-		return nil, errors.New("the embedded store cannot be foreign; pass the host's --config or --store")
+	if _, err := os.Stat(c.DataDir); err != nil && c.Store == "embedded" { // opening it would create a store
+		return nil, fmt.Errorf("%w; pass the host's --config or --data-dir", err)
 	}
 	s, err := hoststore.Open(c, log, nil)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
-	if err := s.(*redis.Store).Adopt(ctx, InitActor, reason); err != nil {
+	if err := hoststore.Adopt(ctx, s, InitActor, reason); err != nil {
 		return nil, fmt.Errorf("%s: %w", c.Store, err)
 	}
 	return rollout.RestoreWarnings(ctx, s), nil

@@ -25,10 +25,9 @@ const (
 // Completed steps keep their results, so it can be called again after an error.
 func (h *Host) loadState(ctx context.Context) (err error) {
 	ctx = store.WithPriority(ctx, store.Critical) // a host must start on a full store
-	if h.store.Shared {                           // do not write to a store that is unusable
-		if err := h.store.Store.View(ctx, func(store.ReadTx) error { return nil }); err != nil {
-			return err
-		}
+	// Do not write to a store that is unusable.
+	if err := h.store.Store.View(ctx, func(store.ReadTx) error { return nil }); err != nil {
+		return err
 	}
 	if err := h.store.Cluster.CheckVersions(ctx); err != nil {
 		return err
@@ -50,15 +49,16 @@ func (h *Host) loadState(ctx context.Context) (err error) {
 	if err := h.identity.IssueSVID(ctx, h.store); err != nil {
 		return err
 	}
+	h.store.Cluster.Monitor.Start(ctx)
 	h.lost, err = h.store.Cluster.FindLost(ctx)
 	return err
 }
 
 // isTransient reports whether to retry after a store error at startup. A shared store can
-// recover from being unavailable, slow, full or foreign.
+// recover from being unavailable, slow or full, and any store can be adopted.
 func (h *Host) isTransient(err error) bool {
 	if !h.store.Shared {
-		return false
+		return errors.Is(err, store.ErrForeign)
 	}
 	for _, transient := range []error{store.ErrUnavailable, store.ErrForeign, store.ErrUnknown, store.ErrFull, context.DeadlineExceeded} {
 		if errors.Is(err, transient) {

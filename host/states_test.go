@@ -10,6 +10,7 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -77,6 +78,10 @@ func (s *stateRig) await(text string) {
 	})
 }
 
+func (s *stateRig) loseFile() {
+	s.restartAfter(func() { check(s.t, os.Remove(filepath.Join(s.dir, "store.db"))) })
+}
+
 func (s *stateRig) adoptErased() {
 	s.erase()
 	s.await("foreign")
@@ -103,20 +108,22 @@ func TestEveryCallInEveryState(t *testing.T) {
 		replica bool
 		local   bool
 	}{
-		"ready":                     {reports: "ready"},
-		"ready, embedded":           {reports: "ready", local: true},
-		"ready, mTLS":               {reports: "ready", mTLS: true},
-		"down at start":             {enter: func(s *stateRig) { s.restartAfter(s.redis.Kill) }, reports: "not available", waiting: true},
-		"down at start, mTLS":       {enter: func(s *stateRig) { s.restartAfter(s.redis.Kill) }, reports: "not available", waiting: true, mTLS: true},
-		"foreign at start":          {enter: func(s *stateRig) { s.restartAfter(s.erase) }, reports: "foreign", waiting: true},
-		"down later":                {enter: func(s *stateRig) { s.redis.Kill() }, reports: "not available"},
-		"down later, mTLS":          {enter: func(s *stateRig) { s.redis.Kill() }, reports: "not available", mTLS: true},
-		"frozen later":              {enter: func(s *stateRig) { s.redis.Stop() }, reports: "not available"},
-		"foreign later":             {enter: (*stateRig).erase, reports: "foreign"},
-		"full":                      {enter: func(s *stateRig) { s.redis.Do("CONFIG", "SET", "maxmemory", "1") }, reports: "full"},
-		"too few replicas":          {enter: func(s *stateRig) { s.replica.Kill() }, reports: "too few replicas", replica: true},
-		"adopted and held":          {enter: (*stateRig).adoptErased, reports: "dona store release"},
-		"adopted at start and held": {enter: (*stateRig).adoptAtStart, reports: "dona store release"},
+		"ready":                            {reports: "ready"},
+		"ready, embedded":                  {reports: "ready", local: true},
+		"ready, mTLS":                      {reports: "ready", mTLS: true},
+		"down at start":                    {enter: func(s *stateRig) { s.restartAfter(s.redis.Kill) }, reports: "not available", waiting: true},
+		"down at start, mTLS":              {enter: func(s *stateRig) { s.restartAfter(s.redis.Kill) }, reports: "not available", waiting: true, mTLS: true},
+		"foreign at start":                 {enter: func(s *stateRig) { s.restartAfter(s.erase) }, reports: "foreign", waiting: true},
+		"missing at start, embedded":       {enter: (*stateRig).loseFile, reports: "foreign", waiting: true, local: true},
+		"missing at start, embedded, mTLS": {enter: (*stateRig).loseFile, reports: "foreign", waiting: true, local: true, mTLS: true},
+		"down later":                       {enter: func(s *stateRig) { s.redis.Kill() }, reports: "not available"},
+		"down later, mTLS":                 {enter: func(s *stateRig) { s.redis.Kill() }, reports: "not available", mTLS: true},
+		"frozen later":                     {enter: func(s *stateRig) { s.redis.Stop() }, reports: "not available"},
+		"foreign later":                    {enter: (*stateRig).erase, reports: "foreign"},
+		"full":                             {enter: func(s *stateRig) { s.redis.Do("CONFIG", "SET", "maxmemory", "1") }, reports: "full"},
+		"too few replicas":                 {enter: func(s *stateRig) { s.replica.Kill() }, reports: "too few replicas", replica: true},
+		"adopted and held":                 {enter: (*stateRig).adoptErased, reports: "dona store release"},
+		"adopted at start and held":        {enter: (*stateRig).adoptAtStart, reports: "dona store release"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -182,7 +182,7 @@ func usage(w io.Writer) {
 	_, _ = fmt.Fprint(w, "dona-host runs the control plane.\n\n"+
 		"  dona-host --dev              run locally, without configuration\n"+
 		"  dona-host --config FILE\n"+
-		"  dona-host adopt --reason WHY accept a foreign Redis store while the host is stopped; takes the flags below\n"+
+		"  dona-host adopt --reason WHY accept a foreign store while the host is stopped; takes the flags below\n"+
 		"  dona-host init DIR           set up a host with mTLS in DIR: CA, operator identity, configuration\n"+
 		"  dona-host operator DIR       issue a new operator identity\n\n")
 	_, _ = fmt.Fprintf(w, "  --%-22s %s [DONA_CONFIG]\n", "config FILE", "YAML configuration file")

@@ -23,7 +23,7 @@ import (
 // StoreOperations is what an operator can do with a host's store, besides reading
 // and writing.
 type StoreOperations struct {
-	Adopt    func(ctx context.Context, actor, reason string) error // nil: the store is not shared
+	Adopt    func(ctx context.Context, actor, reason string) error // optional
 	Recorded func(ctx context.Context) error                       // writes the audit entry of an adoption; with Adopt
 	Others   func(ctx context.Context) ([]string, error)           // lists the other hosts; nil: the store is not shared
 	Backup   func(w io.Writer) error                               // nil: the store is not the host's own
@@ -50,7 +50,7 @@ func (s *HostAdmin) AdoptStore(ctx context.Context, req *donav1.AdoptStoreReques
 		return nil, err
 	}
 	if s.Operate.Adopt == nil {
-		return nil, refusal.New(refusal.Precondition, "the %s store is local to this host and cannot be foreign; there is nothing to adopt", s.Store.Info().Backend)
+		return nil, refusal.New(refusal.Precondition, "the %s store cannot be foreign; there is nothing to adopt", s.Store.Info().Backend)
 	}
 	err := s.Operate.Adopt(ctx, actor(ctx), req.Reason)
 	switch {

@@ -46,10 +46,12 @@ var (
 	// what to do. Nothing was done; it works again by itself once the cause is
 	// gone.
 	ErrUnavailable = errors.New("store: not available")
-	// ErrForeign means that the store's server does not hold the data that this
+	// ErrForeign means that the store does not hold the data that this
 	// host knows: it is empty, older, or of another history. Reads and writes
 	// are refused until somebody has looked and said to go on from there.
 	ErrForeign = errors.New("store: foreign")
+	// ErrNotForeign rejects the adoption of a store that holds what this host knows.
+	ErrNotForeign = errors.New("store: adopt: the store is consistent with this host; there is nothing to adopt")
 	// ErrRefused is wrapped by the error of an open that was declined for
 	// safety: the data directory is locked by another host, its modes are too
 	// loose, its file is damaged, of another program or of a newer format. The
@@ -127,7 +129,7 @@ type Info struct {
 	Usage Usage
 }
 
-// An Adoption is somebody's word to go on from what a shared store held, although
+// An Adoption is somebody's word to go on from what a store held, although
 // it was not what its hosts knew.
 type Adoption struct {
 	Generation uint64 // that began with it

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -65,6 +66,8 @@ func (s *System) startCluster(c *Cluster, settings string, names []string) *Clus
 	return c
 }
 
+var replicasSetting = regexp.MustCompile(`(?m)^store\.redis\.replicas: (\d+)$`)
+
 func (c *Cluster) startHost(name, settings string) *Host {
 	c.t.Helper()
 	h := c.newHost(name)
@@ -82,6 +85,9 @@ func (c *Cluster) startHost(name, settings string) *Host {
 	if c.storeURL != nil {
 		h.Flags = []string{"--grpc-advertise", h.GRPC}
 		args = append(args, "--store", c.storeURL(name))
+	}
+	if line := replicasSetting.FindStringSubmatch(settings); line != nil { // init rejects too few
+		args, settings = append(args, "--redis-replicas", line[1]), strings.Replace(settings, line[0], "", 1)
 	}
 	if len(c.Hosts) > 0 {
 		args = append(args, "--join", c.Hosts[0].DataDir)

@@ -77,7 +77,8 @@ func testComponents(t *testing.T) {
 
 func testRotation(t *testing.T) {
 	n := newNode(t)
-	local.start(t, "redis-server", "--bind", "127.0.0.1", "--dir", scratch(t), "--requirepass", "redis-password")
+	local.start(t, "redis-server", "--bind", "127.0.0.1", "--dir", scratch(t), "--requirepass", "redis-password",
+		"--appendonly", "yes", "--appendfsync", "always")
 	local.await(t, "PONG", "redis-cli", "-a", "redis-password", "ping")
 	n.objects["Secret/redis"] = object{Data: map[string]string{"password": "redis-password"}}
 

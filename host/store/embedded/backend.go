@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/datadir"
 )
 
 // revisionBlock is how many revisions are reserved on disk at a time. What a
@@ -40,9 +41,17 @@ type backend struct {
 	notify func() // fires all watches
 	every  time.Duration
 	probe  time.Duration
-	info   store.Info
+
+	adopting sync.Mutex // held by Adopt, and by Close
+
+	// Used only by remember.
+	remembered     datadir.Known
+	rememberFailed bool
 
 	mu       sync.Mutex
+	info     store.Info
+	known    datadir.Known // as of the newest hard write on disk; no Store = not remembered
+	foreign  string        // why reads and writes are rejected until Adopt
 	cur      *state
 	issued   uint64 // highest revision ever given out; cur's may be lower only inside takeBack
 	reserved uint64 // revisions up to here are reserved on disk
@@ -112,6 +121,8 @@ func (b *backend) Info() store.Info {
 	switch {
 	case b.closed != nil:
 		info.State = b.closed.Error()
+	case b.foreign != "":
+		info.State = foreignState(b.foreign)
 	case b.failed != nil:
 		info.State = b.failed.Error() + "; writes are rejected until this is fixed, reads still work"
 	case info.Usage.Space == store.SpaceFull:
@@ -133,10 +144,18 @@ type snapshot struct {
 func (b *backend) Snapshot() (store.Snapshot, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.closed != nil {
-		return nil, b.closed
+	if err := b.unusable(); err != nil {
+		return nil, err
 	}
 	return snapshot{state: b.cur, b: b, pending: b.pending()}, nil
+}
+
+// unusable returns why no transaction can begin, or nil. The caller holds mu.
+func (b *backend) unusable() error {
+	if b.closed == nil && b.foreign != "" {
+		return foreignError(b.foreign)
+	}
+	return b.closed
 }
 
 // pending returns the flush that settles the newest hard transaction, nil when

@@ -117,7 +117,7 @@ func inspect(f *os.File) (info BackupInfo, tail *io.SectionReader, err error) {
 // [store.ErrRefused], as is a directory that holds a store already or is in
 // use: nothing is overwritten. Every revision of the restored store is above
 // those of the one that the backup was made of, unless that one has gone on for
-// more than 2^32 of them.
+// more than 2^32 of them. The directory remembers the restored store, so that needs no adoption.
 func Restore(dir string, backup io.Reader) error {
 	_, err := RestoreBackup(dir, backup)
 	return err
@@ -133,14 +133,18 @@ func RestoreBackup(dir string, r io.Reader) (BackupInfo, error) {
 		if err := errors.Join(fresh.Truncate(f.size()), fresh.Sync()); err != nil {
 			return err
 		}
-		st.revision = f.head.reserved + restoreGap
+		f.known = datadir.Recall(dir)
+		st.revision = max(f.head.reserved, f.known.Revision) + restoreGap
 		if _, err := f.write(st, newDirty(st.revision), st.revision, f.head.clock); err != nil {
 			return err
 		}
 		if err := os.Rename(fresh.Name(), filepath.Join(dir, dataName)); err != nil {
 			return err
 		}
-		return syncDir(dir)
+		if err := syncDir(dir); err != nil {
+			return err
+		}
+		return datadir.Remember(dir, f.identity())
 	})
 }
 

@@ -15,6 +15,7 @@ func DumpBackup(dir string, r io.Reader, load func(*dump.Dump) error) (BackupInf
 	return withBackup(dir, r, false, func(_ *os.File, f *file, st *state, extract func() error) error {
 		return load(&dump.Dump{
 			Format: f.format, Revision: f.head.revision, Resume: f.head.reserved + restoreGap, Clock: time.Unix(0, f.head.clock),
+			Generation: f.generation(), Adoption: f.adoption,
 			Records: st.records.all, Members: st.members, ExtractArchive: extract,
 			Entries: func(yield func(store.Append, error) bool) {
 				st.logs.ascend("", func(log string, head logHead) bool { return f.entries(log, head, yield) })

@@ -12,6 +12,9 @@
 // clean shutdown, long logs are verified in the background. If that or an fsync fails, the
 // store closes and calls [Options].Fatal.
 //
+// With [Options].Recognize, a file that is missing, of another store or older than the directory
+// remembers is foreign: reads and writes fail with [store.ErrForeign] until [Store.Adopt].
+//
 // While the disk is full or read-only, reads continue and writes fail with [store.ErrFull] or
 // [store.ErrReadOnly]; recovery is automatic. Writes that did not reach the disk are rolled
 // back, together with the soft writes that followed them.
@@ -21,6 +24,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/hex"
+	"errors"
 	"io"
 	"time"
 
@@ -58,6 +62,13 @@ type Options struct {
 
 	// Relist is how often each Watch fires without a change. 0 means 30 s.
 	Relist time.Duration
+
+	// Recognize makes the directory remember its store, and compares the file with that.
+	Recognize bool
+
+	// Used means that a host has run in the directory, so a missing file is a
+	// loss even if the directory remembers no store.
+	Used bool
 }
 
 func (o Options) withDefaults() Options {
@@ -106,7 +117,12 @@ func Open(dir string, o Options) (*Store, error) {
 		issued:   st.revision,
 		reserved: f.head.reserved,
 		info: store.Info{Backend: "embedded", ID: hex.EncodeToString(f.head.id[:]), Durability: "durable",
-			Format: f.format, Kept: newest(st), First: st.revision + 1},
+			Format: f.format, Kept: newest(st), First: st.revision + 1, Adoption: f.adoption},
+		foreign: f.whyForeign(),
+	}
+	if o.Recognize && b.foreign == "" {
+		b.log, b.known = o.Logger, f.identity()
+		b.remember()
 	}
 	s := run(b, o)
 	s.file = f
@@ -157,6 +173,9 @@ func (s *Store) Backup(w io.Writer) error {
 	if s.file == nil {
 		return errInMemory
 	}
+	if _, err := s.backend.Snapshot(); errors.Is(err, store.ErrForeign) {
+		return err
+	}
 	return s.file.backup(w)
 }
 
@@ -181,7 +200,7 @@ func (s *Store) Syncs() uint64 {
 // LogNames lists the store's logs.
 func (s *Store) LogNames(context.Context) (names []string, err error) {
 	s.backend.mu.Lock()
-	cur, err := s.backend.cur, s.backend.closed
+	cur, err := s.backend.cur, s.backend.unusable()
 	s.backend.mu.Unlock()
 	if err != nil {
 		return nil, err

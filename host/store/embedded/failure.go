@@ -85,6 +85,8 @@ func (b *backend) untilCured() bool {
 
 // Close implements store.Backend.
 func (b *backend) Close() error {
+	b.adopting.Lock()
+	defer b.adopting.Unlock()
 	close(b.closing)
 	<-b.stopped
 	b.checking.Wait()
@@ -93,8 +95,10 @@ func (b *backend) Close() error {
 	if b.closed == nil {
 		b.closed = store.ErrClosed
 	}
+	writable := err == nil && b.foreign == ""
 	b.mu.Unlock()
-	if f, ok := b.disk.(*file); ok && err == nil {
+	if f, ok := b.disk.(*file); ok && writable {
+		b.remember()
 		if err := f.saveCheckpoint(); err != nil {
 			b.log.Warn("store: cannot save a checkpoint; the next start verifies the whole file", "error", err)
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/support/crash"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/datadir"
 )
 
 // file is the disk of a real store: one bbolt file. write is called by one
@@ -29,6 +30,10 @@ type file struct {
 	logCheck  *logCheck     // deferred verification, until Open starts it
 	touched   int64         // bytes of pages written since the mapping was last released
 	syncs     atomic.Uint64 // commits that reached the disk, for tests
+
+	adoption *store.Adoption // the newest one, which each write records
+	known    datadir.Known   // by the data directory, before the file was opened
+	unplaced bool            // an empty stand-in for a missing file, still named freshName
 }
 
 // growth is the least by which the file is made longer, as bbolt does.
@@ -59,7 +64,7 @@ func (f *file) write(target *state, changed *dirty, reserved uint64, now int64) 
 	w.head.revision, w.head.reserved, w.head.clock = target.revision, reserved, max(now, f.head.clock)
 	if err = w.all(changed); err == nil {
 		meta := tx.Bucket(bucketMeta)
-		err = errors.Join(putFormat(meta, f.format), putHead(meta, w.head))
+		err = errors.Join(putFormat(meta, f.format), putHead(meta, w.head), putAdoption(meta, f.adoption))
 	}
 	if err != nil {
 		_ = tx.Rollback()
@@ -190,6 +195,9 @@ func (f *file) readLog(log string, from, to uint64, limit int) ([]store.LogEntry
 
 func (f *file) close() error {
 	err := f.db.Close()
+	if f.unplaced {
+		_ = os.Remove(filepath.Join(f.dir, freshName)) // a leftover does no harm
+	}
 	if uerr := f.unlock(); err == nil {
 		err = uerr
 	}

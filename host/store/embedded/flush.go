@@ -104,10 +104,11 @@ func (b *backend) flushLoop() {
 	tick := time.NewTicker(b.every)
 	defer tick.Stop()
 	for {
-		last := false
+		last, ticked := false, false
 		select {
 		case <-b.wake:
 		case <-tick.C:
+			ticked = true
 		case <-b.closing:
 			last = true
 		}
@@ -123,6 +124,9 @@ func (b *backend) flushLoop() {
 			return
 		}
 		b.release()
+		if ticked {
+			b.remember()
+		}
 	}
 }
 
@@ -146,7 +150,8 @@ func (b *backend) flush() bool {
 		return false
 	}
 	now := b.clock.now()
-	if b.dirty.len() == 0 && b.next.hard == 0 && b.reserved-b.issued >= revisionBlock/4 {
+	idle := b.dirty.len() == 0 && b.next.hard == 0 && b.reserved-b.issued >= revisionBlock/4
+	if idle || b.foreign != "" {
 		b.cured()
 		b.mu.Unlock()
 		return true
@@ -170,6 +175,9 @@ func (b *backend) flush() bool {
 	switch {
 	case err == nil:
 		b.reserved = reserved
+		if t.hard > 0 {
+			b.known.Revision = target.revision
+		}
 		b.cur = b.cur.stored(heads)
 		if b.next.before != nil {
 			b.next.before = b.next.before.stored(heads)

@@ -13,6 +13,7 @@ import (
 //
 //	bucket   key                                        value
 //	meta     program, format, head                      programName; format (4); checksum, head
+//	meta     adoption, if there was one                 checksum, store.Adoption as JSON
 //	records  record key                                 checksum (4), version (8), value
 //	indexes  name length (2), name, score (8), member   checksum
 //	logs     name length (2), name, sequence (8)        checksum, payload
@@ -27,6 +28,8 @@ var (
 	keyFormat  = []byte("format")
 	keyProgram = []byte("program")
 	keyHead    = []byte("head")
+
+	keyAdoption = []byte("adoption")
 )
 
 const programName = "dodona embedded store"
@@ -37,6 +40,8 @@ const (
 	kindIndex  = 'i'
 	kindLog    = 'l'
 	kindHead   = 'h'
+
+	kindAdoption = 'a'
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

@@ -42,7 +42,7 @@ func loadWith(path string, c *checkpoint) (*file, *state, error) {
 		l.state.logs.put(l.edit, log, logHead{last: last, stored: last, trimmed: l.first[log] - 1})
 	}
 	l.state.revision = l.head.revision
-	return &file{db: db, data: data, format: l.format, head: l.head, persisted: l.state.withoutTail()}, l.state, nil
+	return &file{db: db, data: data, format: l.format, head: l.head, adoption: l.adoption, persisted: l.state.withoutTail()}, l.state, nil
 }
 
 type loader struct {
@@ -55,6 +55,7 @@ type loader struct {
 	digest  uint64
 	entries uint64
 
+	adoption *store.Adoption
 	skipLogs bool
 }
 
@@ -74,6 +75,9 @@ func (l *loader) all(tx *bbolt.Tx) error {
 	rest, _, err := unseal(kindHead, keyHead, meta.Get(keyHead))
 	if err == nil {
 		l.head, err = parseHead(rest)
+	}
+	if err == nil {
+		l.adoption, err = loadAdoption(meta)
 	}
 	if err != nil {
 		return fmt.Errorf("header: %w", err)

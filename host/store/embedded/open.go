@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"go.etcd.io/bbolt"
 
 	"github.com/dodona-project/dodona/host/store"
@@ -27,7 +28,7 @@ func refuse(format string, args ...any) error {
 	return fmt.Errorf("%w: "+format, append([]any{store.ErrRefused}, args...)...)
 }
 
-// openFile locks dir, verifies or creates its file, and loads it.
+// openFile locks dir, verifies or creates its file, and loads it. It does not write to a foreign one.
 func openFile(dir string, o Options) (f *file, st *state, err error) {
 	if err := datadir.Prepare(dir); err != nil {
 		return nil, nil, err
@@ -41,29 +42,33 @@ func openFile(dir string, o Options) (f *file, st *state, err error) {
 			_ = unlock()
 		}
 	}()
-	path := filepath.Join(dir, dataName)
-	_, err = os.Lstat(path)
+	var known datadir.Known
+	if o.Recognize {
+		known = datadir.Recall(dir)
+	}
+	_, err = os.Lstat(filepath.Join(dir, dataName))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		if err := create(dir, newID()); err != nil {
-			return nil, nil, fmt.Errorf("store: create %s: %w", path, err)
+		if o.Used && known.Store == "" {
+			known.Store = datadir.Embedded
 		}
-	case err != nil:
-		return nil, nil, fmt.Errorf("store: %w", err)
+		f, st, err = loadNew(dir, known.Store != "")
+	case err == nil:
+		f, st, err = loadExisting(dir, o.Logger)
+	default:
+		err = fmt.Errorf("store: %w", err)
 	}
-	if err := datadir.CheckFile(path); err != nil {
+	if err != nil {
 		return nil, nil, err
 	}
-	if f, st, err = loadFromCheckpoint(dir); err != nil {
-		if !errors.Is(err, fs.ErrNotExist) {
-			o.Logger.Info("store: ignoring the checkpoint and verifying the whole file", "reason", err)
-		}
-		if f, st, err = verifyAndLoad(path); err != nil {
-			return nil, nil, err
-		}
+	f.dir, f.unlock, f.known = dir, unlock, known
+	f.space = newSpace(f.dir, f.data)
+	f.recordPages()
+	f.space.measure()
+	if f.whyForeign() != "" {
+		return f, st, nil
 	}
-	f.dir, f.unlock = dir, unlock
-	if err := f.beginWrites(st, o); err != nil {
+	if err := f.beginWrites(st, f.head.reserved, o.Logger); err != nil {
 		if f.logCheck != nil {
 			_ = f.logCheck.pin.Rollback()
 		}
@@ -73,17 +78,47 @@ func openFile(dir string, o Options) (f *file, st *state, err error) {
 	return f, st, nil
 }
 
-// beginWrites makes the first write to a loaded file.
-func (f *file) beginWrites(st *state, o Options) error {
-	if err := f.raiseFormat(o.Logger); err != nil {
+// loadNew creates an empty store. If it stands in for a lost one, it gets its name only when it is
+// adopted, so that an operator can still put a file back or restore a backup.
+func loadNew(dir string, lost bool) (*file, *state, error) {
+	path := filepath.Join(dir, freshName)
+	err := create(path, newID())
+	if err == nil && !lost {
+		path = filepath.Join(dir, dataName)
+		err = errors.Join(os.Rename(filepath.Join(dir, freshName), path), syncDir(dir))
+	}
+	if err != nil {
+		return nil, nil, fmt.Errorf("store: create %s: %w", filepath.Join(dir, dataName), err)
+	}
+	f, st, err := verifyAndLoad(path)
+	if err == nil {
+		f.unplaced = lost
+	}
+	return f, st, err
+}
+
+func loadExisting(dir string, log hclog.Logger) (*file, *state, error) {
+	path := filepath.Join(dir, dataName)
+	if err := datadir.CheckFile(path); err != nil {
+		return nil, nil, err
+	}
+	f, st, err := loadFromCheckpoint(dir)
+	if err == nil {
+		return f, st, nil
+	}
+	if !errors.Is(err, fs.ErrNotExist) {
+		log.Info("store: ignoring the checkpoint and verifying the whole file", "reason", err)
+	}
+	return verifyAndLoad(path)
+}
+
+// beginWrites makes the first write to a loaded file. Revisions continue after from.
+func (f *file) beginWrites(st *state, from uint64, log hclog.Logger) error {
+	if err := f.raiseFormat(log); err != nil {
 		return err
 	}
-	f.space = newSpace(f.dir, f.data)
-	f.recordPages()
-	f.space.measure()
-	// From here on revisions of a new block are given out, whatever was.
-	st.revision = f.head.reserved
-	if _, err := f.write(st, newDirty(st.revision), f.head.reserved+revisionBlock, f.head.clock); err != nil {
+	st.revision = from
+	if _, err := f.write(st, newDirty(st.revision), from+revisionBlock, f.head.clock); err != nil {
 		return fmt.Errorf("store: %s: reserve revisions: %w", f.db.Path(), err)
 	}
 	return nil
@@ -96,7 +131,7 @@ func damaged(path string, err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return refuse("%s: %w; nothing was changed: the data directory and its files must belong to the user that runs the host, so correct their owner with chown -R", path, err)
 	}
-	return refuse("%s: %w; nothing was changed: move the file elsewhere and restore a backup before you start the host again, because an empty store loses all weights, flags and quarantines", path, err)
+	return refuse("%s: %w; nothing was changed: move the file elsewhere and restore a backup", path, err)
 }
 
 func boltOptions() *bbolt.Options {
@@ -111,10 +146,9 @@ func boltOptions() *bbolt.Options {
 	}
 }
 
-// create makes the file of an empty store beside its place and moves it there,
+// create makes the file of an empty store. The caller then moves it to its place,
 // so that a crash leaves a whole one or none.
-func create(dir string, id id) error {
-	fresh := filepath.Join(dir, freshName)
+func create(fresh string, id id) error {
 	if err := os.Remove(fresh); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -146,13 +180,7 @@ func create(dir string, id id) error {
 	if cerr := db.Close(); err == nil {
 		err = cerr
 	}
-	if err != nil {
-		return err
-	}
-	if err := os.Rename(fresh, filepath.Join(dir, dataName)); err != nil {
-		return err
-	}
-	return syncDir(dir)
+	return err
 }
 
 func syncDir(dir string) error {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/state/replication"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/datadir"
 )
 
 // backend is the store's side towards one server at a time, its link. One
@@ -33,9 +34,10 @@ type backend struct {
 	calls   chan struct{} // one for each call under way
 	seq     atomic.Uint64 // number of the newest commit
 
-	looking  sync.Mutex // held while the server is looked at
-	memory   *memory    // under looking
-	replicas int        // under looking: see countReplicas
+	looking  sync.Mutex    // held while the server is looked at
+	memory   *memory       // under looking
+	replicas int           // under looking: see countReplicas
+	known    datadir.Known // under looking
 
 	mu      sync.Mutex
 	link    *link // nil when there is none that may be used
@@ -50,6 +52,7 @@ type backend struct {
 	// As of the last inspection of a server, also of a foreign one. Under mu.
 	usage      store.Usage
 	durability string
+	knownRisk  string
 	serverSkew time.Duration // of the store's clock over the server's
 
 	heard   atomic.Bool // this process hears the notices

@@ -311,7 +311,7 @@ func (b *backend) assess(p place, s *server) (durable bool) {
 	words, durable := b.o.durability(p, s)
 	b.mu.Lock()
 	changed := b.durability != "" && b.durability != words
-	b.durability, b.usage = words, s.usage
+	b.durability, b.knownRisk, b.usage = words, b.o.knownRisk(p, s), s.usage
 	b.serverSkew = time.Duration(s.found.Skew) * time.Microsecond
 	b.mu.Unlock()
 	if changed {

@@ -28,6 +28,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/datadir"
 )
 
 // Limits of one union; a larger transaction goes alone. A union of 512 records of
@@ -53,6 +54,10 @@ type Options struct {
 	// Dir is where this host remembers what it has seen of the server: its data
 	// directory, for its owner only. It is made if it is not there.
 	Dir string
+
+	// RequireDurable rejects the creation of a cluster on a server that is known to
+	// lose acknowledged writes, and raises an alarm about an existing one.
+	RequireDurable bool
 
 	// Logger gets what happens to the server. nil: nothing is logged.
 	Logger hclog.Logger
@@ -116,7 +121,7 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 		return nil, err
 	}
 	b := &backend{
-		o: o, log: o.Logger, keys: keysOf(o.Target.Cluster), process: newToken(), memory: file, seen: seen,
+		o: o, log: o.Logger, keys: keysOf(o.Target.Cluster), process: newToken(), memory: file, seen: seen, known: datadir.Recall(o.Dir),
 		clock: newClock(), losses: openLossDetector(&o), calls: make(chan struct{}, maxCalls),
 		why:     &away{err: fmt.Errorf("%w: not connected yet", store.ErrUnavailable), since: time.Now()},
 		changed: make(chan struct{}), poked: make(chan struct{}, 1), closing: make(chan struct{}),
@@ -139,18 +144,15 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 // host knows: what the server lacks is given up. It begins a new generation, which
 // the other hosts take over, and a revision above all that was seen. Who said so and
 // why is kept beside it and shown in [store.Info]. Data that is not foreign is refused
-// with [ErrKnown], a server that cannot be looked at with its error.
+// with [store.ErrNotForeign], a server that cannot be looked at with its error.
 func (s *Store) Adopt(ctx context.Context, actor, reason string) error {
 	return s.backend.adopt(ctx, actor, reason)
 }
 
 // Alarms describes the conditions that need an operator's attention although the store is usable.
 func (s *Store) Alarms() []string {
-	return append(s.backend.losses.alarms(), s.backend.clockAlarms()...)
+	return slices.Concat(s.backend.losses.alarms(), s.backend.clockAlarms(), s.backend.durabilityAlarms())
 }
-
-// ErrKnown means that the server holds what this host knows.
-var ErrKnown = errors.New("store: adopt: the server is consistent with this host; there is nothing to adopt")
 
 // quiet keeps the client library from writing to stderr: what it has to say comes
 // with errors, too. The library has one log for the process.

@@ -115,7 +115,10 @@ func (r *restorer) load(ctx context.Context, d *dump.Dump) error {
 	if r.b.o.Replicas == 0 {
 		final.confirmed = d.Resume
 	}
-	r.queue("HSET", r.b.keys.meta, "format", d.Format, "generation", 1, "kept", d.Revision, "first", d.Resume+1)
+	r.queue("HSET", r.b.keys.meta, "format", d.Format, "generation", d.Generation, "kept", d.Revision, "first", d.Resume+1)
+	if a := d.Adoption; a != nil {
+		r.queue("HSET", r.b.keys.meta, "adopted", a.Reason, "adopted_by", a.Actor, "adopted_was", a.Found)
+	}
 	r.queue("DEL", r.journal)
 	return r.send(ctx, final)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/datadir"
 )
 
 // supervise looks at the server again and again until the store is closed.
@@ -150,7 +151,7 @@ func (b *backend) connect(ctx context.Context) error {
 			return err
 		}
 		before := b.seenNow()
-		v, text, err := judge(before, s.found, s.runID)
+		v, text, err := b.judge(before, &s)
 		if err != nil {
 			return err
 		}
@@ -160,6 +161,9 @@ func (b *backend) connect(ctx context.Context) error {
 			b.miss(ctx, c, before, &s)
 			return foreignError(text)
 		case create:
+			if err := b.checkNewCluster(p, &s); err != nil {
+				return err
+			}
 			_, err = b.install(ctx, c, &s, &state{id: newToken()}, "format", store.Format, "generation", 1, "kept", 0, "first", 1)
 		case takeOver:
 			err = b.takeOver(ctx, c, &s, before)
@@ -171,6 +175,24 @@ func (b *backend) connect(ctx context.Context) error {
 		}
 	}
 	return fmt.Errorf("%w: the generation record changes faster than it can be read", store.ErrUnavailable)
+}
+
+// judge also rejects an empty server if the data directory has had any store, because only a new
+// directory may create a cluster. It accepts an existing cluster, as a joining host does.
+func (b *backend) judge(before seen, s *server) (verdict, string, error) {
+	v, text, err := judge(before, s.found, s.runID)
+	if v == create && b.known.Store != "" {
+		return foreign, "it is empty, but this data directory was last used with " + b.known.Store, nil
+	}
+	return v, text, err
+}
+
+// remember makes this the data directory's store, so that an earlier one becomes foreign.
+func (b *backend) remember(s seen) {
+	b.known = datadir.Known{Store: fmt.Sprintf("the Redis cluster %q", b.o.Target.Cluster), ID: s.ID, Generation: s.Generation, Revision: s.Revision}
+	if err := datadir.Remember(b.o.Dir, b.known); err != nil {
+		b.log.Warn("cannot record the store in the data directory", "error", err)
+	}
 }
 
 // install sets the state, for this server, and fields of the generation record, if
@@ -262,6 +284,7 @@ func (b *backend) linkTo(ctx context.Context, p place, s *server) error {
 		l.close()
 		return fmt.Errorf("%w: cannot save the Redis checkpoint: %w", store.ErrUnavailable, err)
 	}
+	b.remember(next)
 	sub, err := b.subscribe(ctx, l)
 	if err != nil {
 		l.close()
@@ -322,7 +345,7 @@ func (b *backend) adopt(ctx context.Context, actor, reason string) error {
 		return fmt.Errorf("store: adopt: the reason must be 1 to %[2]d bytes of UTF-8, got %[1]d bytes", len(reason), MaxReason)
 	}
 	if err := b.look(ctx); err == nil {
-		return ErrKnown
+		return store.ErrNotForeign
 	} else if !errors.Is(err, store.ErrForeign) {
 		return fmt.Errorf("store: adopt: cannot inspect the server: %w", err)
 	}
@@ -352,7 +375,7 @@ func (b *backend) adoptFound(ctx context.Context, actor, reason string) error {
 		return explain(err)
 	}
 	before := b.seenNow()
-	v, text, err := judge(before, s.found, s.runID)
+	v, text, err := b.judge(before, &s)
 	if err != nil {
 		return err
 	}
@@ -365,8 +388,8 @@ func (b *backend) adoptFound(ctx context.Context, actor, reason string) error {
 	}
 	f := s.found
 	known := before.newest(f)
-	revision := max(f.Revision, known.Revision) + jump
-	generation := max(f.Generation, known.Generation) + 1
+	revision := max(f.Revision, known.Revision, b.known.Revision) + jump
+	generation := max(f.Generation, known.Generation, b.known.Generation) + 1
 	st := &state{id: newToken(), revision: revision, hard: revision, clock: f.Clock, skew: skew}
 	if b.o.Replicas == 0 {
 		st.confirmed = revision

@@ -15,10 +15,12 @@ import (
 // certificate to serve with.
 func TestAdoptWithoutARunningHost(t *testing.T) {
 	systest.Long(t)
-	server := redistest.Start(t, "appendonly", "no")
+	server := redistest.Start(t, redistest.Safe...)
 	h := newSecuredHost(t)
 	h.Env = []string{"DONA_STORE=redis://" + server.Addr}
-	systest.Must(t, os.Remove(filepath.Join(h.DataDir, "store.db")))
+	for _, name := range []string{"store.db", "store.id"} { // so that the host creates a cluster
+		systest.Must(t, os.Remove(filepath.Join(h.DataDir, name)))
+	}
 	expect := func(code int, want string, run func(...string) (string, int), args ...string) {
 		t.Helper()
 		if out, got := run(args...); got != code || !strings.Contains(out, want) {
@@ -34,6 +36,8 @@ func TestAdoptWithoutARunningHost(t *testing.T) {
 	h.StopWith(syscall.SIGTERM)
 	expect(systest.ExitFailed, "nothing to adopt", h.donaHost, adopt...)
 	server.Kill()
+	systest.Must(t, os.RemoveAll(filepath.Join(server.Dir, "appendonlydir")))
+	systest.Must(t, os.Rename(filepath.Join(server.Dir, "dump.rdb"), filepath.Join(server.Dir, "appendonly.aof")))
 	server.Restart()
 	if err := os.Remove(filepath.Join(h.DataDir, "authorities.cache")); err != nil { // as after an upgrade
 		t.Fatal(err)

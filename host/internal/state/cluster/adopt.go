@@ -78,7 +78,7 @@ func (n *Node) Release(ctx context.Context, actor, reason string) (released bool
 // RecordAdoptions does so for each generation that begins while the host runs, and
 // says again whose the data is. It returns an error when that is somebody else.
 func (n *Node) RecordAdoptions(ctx context.Context) error {
-	if !n.o.Shared {
+	if n.Monitor == nil {
 		return nil
 	}
 	notice := n.store.Watch(ctx, adoptedPrefix) // all fire when there is a new link to the server

@@ -6,6 +6,7 @@ package cluster
 
 import (
 	"crypto/rand"
+	"strings"
 	"sync/atomic"
 
 	"github.com/hashicorp/go-hclog"
@@ -35,7 +36,7 @@ type Options struct {
 // A Node is this host's part in the cluster. A host with an embedded store is a
 // cluster of one.
 type Node struct {
-	Monitor *Monitor // nil unless the store is shared
+	Monitor *Monitor // nil for an embedded store that has never been foreign
 
 	o       Options
 	store   store.Store
@@ -53,8 +54,9 @@ func New(o Options) *Node {
 	}
 	// A host must be able to start and keep its leases on a full or busy store.
 	n := &Node{o: o, store: store.Prioritized(o.Store, store.Critical), process: rand.Text()}
-	if o.Shared {
-		n.Monitor = newMonitor(n.store)
+	info := o.Store.Info()
+	if o.Shared || info.Adoption != nil || strings.HasPrefix(info.State, "foreign") {
+		n.Monitor = newMonitor(n.store, o.Shared)
 	}
 	return n
 }

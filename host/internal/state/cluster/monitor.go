@@ -19,9 +19,10 @@ const (
 )
 
 // A Monitor tracks whether this host can keep its clients' configuration up to date from
-// a shared store. A nil Monitor always can.
+// its store. A nil Monitor always can.
 type Monitor struct {
-	store store.Store
+	store  store.Store
+	shared bool // only a shared store can be down
 
 	down     atomic.Bool
 	adopted  atomic.Uint64 // the generation of the newest adoption seen
@@ -32,8 +33,8 @@ type Monitor struct {
 	cancel    context.CancelFunc
 }
 
-func newMonitor(s store.Store) *Monitor {
-	m := &Monitor{store: s}
+func newMonitor(s store.Store, shared bool) *Monitor {
+	m := &Monitor{store: s, shared: shared}
 	m.interrupt, m.cancel = context.WithCancel(context.Background())
 	return m
 }
@@ -69,13 +70,21 @@ func (m *Monitor) Alarms() []string {
 	return []string{"the store was adopted, so clients keep their previous configuration and get no updates; restore yours, then run dona store release"}
 }
 
+// Start reads the release before the host serves, so that a store that was adopted long ago is not
+// held again until the first poll. It stays held if that fails.
+func (m *Monitor) Start(ctx context.Context) {
+	if m.Held() {
+		_ = m.refresh(ctx)
+	}
+}
+
 // Run polls the store until ctx ends.
 func (m *Monitor) Run(ctx context.Context) error {
 	tick := time.NewTicker(monitorInterval)
 	defer tick.Stop()
 	var failingSince, interrupted time.Time
 	for {
-		if m.refresh(ctx) == nil {
+		if m.refresh(ctx) == nil || !m.shared {
 			failingSince = time.Time{}
 		} else if failingSince.IsZero() {
 			failingSince = time.Now()

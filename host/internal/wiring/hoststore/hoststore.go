@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -32,15 +31,15 @@ import (
 // after a disk failure.
 func Open(c *config.Config, log hclog.Logger, fatal func(error)) (store.Store, error) {
 	if c.Store == "embedded" {
-		warnIfEmptied(c.DataDir, log)
-		s, err := embedded.Open(c.DataDir, embedded.Options{Logger: log, Fatal: fatal})
+		_, noID := os.Lstat(filepath.Join(c.DataDir, hostIDFile))
+		s, err := embedded.Open(c.DataDir, embedded.Options{Logger: log, Fatal: fatal, Recognize: true, Used: noID == nil})
 		if err != nil {
 			return nil, err
 		}
 		return s, nil
 	}
 	s, err := redis.Open(context.Background(), redis.Options{
-		Target: c.Redis, Replicas: c.RedisReplicas, Dir: c.DataDir, Logger: log,
+		Target: c.Redis, Replicas: c.RedisReplicas, Dir: c.DataDir, RequireDurable: !c.Dev, Logger: log,
 	})
 	if err != nil {
 		return nil, err
@@ -48,17 +47,12 @@ func Open(c *config.Config, log hclog.Logger, fatal func(error)) (store.Store, e
 	return s, nil
 }
 
-// warnIfEmptied logs that a host has used the directory before, if its embedded store is missing.
-// It is no error, because scripts reset a host by deleting the file.
-func warnIfEmptied(dataDir string, log hclog.Logger) {
-	file := filepath.Join(dataDir, "store.db")
-	_, storeErr := os.Lstat(file)
-	_, idErr := os.Lstat(filepath.Join(dataDir, hostIDFile))
-	if errors.Is(storeErr, fs.ErrNotExist) && idErr == nil {
-		log.Warn("the store is missing from a data directory that was used before; starting with an empty one, "+
-			"which has no weights, flags or quarantines, so rolled-back variants can get traffic and running clients can reject its snapshots; "+
-			"if this is not intended, stop the host and restore a backup", "file", file)
+// Adopt accepts the contents of a foreign store that Open has returned.
+func Adopt(ctx context.Context, s store.Store, actor, reason string) error {
+	if shared, ok := s.(*redis.Store); ok {
+		return shared.Adopt(ctx, actor, reason)
 	}
+	return s.(*embedded.Store).Adopt(ctx, actor, reason)
 }
 
 // Options configure a Handle.
@@ -111,8 +105,11 @@ func (h *Handle) Loops(address string, caKeys func() []string) []loop.Loop {
 		loop.New("replicas", h.Cluster.RecordReplicas),
 		loop.New("clock", h.Cluster.WatchClock),
 	}
+	if h.Cluster.Monitor != nil {
+		loops = append(loops, loop.New("store monitor", h.Cluster.Monitor.Run))
+	}
 	if h.Shared {
-		loops = append(loops, loop.New("store monitor", h.Cluster.Monitor.Run), loop.New("versions", h.Cluster.WatchVersions))
+		loops = append(loops, loop.New("versions", h.Cluster.WatchVersions))
 	}
 	if h.format != nil {
 		loops = append(loops, loop.New("format", h.format.Run))
@@ -128,23 +125,23 @@ func (h *Handle) Peers(ctx context.Context) ([]*statev1.HostRecord, error) {
 // Operations returns the operator actions that this kind of store supports.
 func (h *Handle) Operations() api.StoreOperations {
 	o := api.StoreOperations{
-		Check:   func(ctx context.Context) (fsck.Report, error) { return fsck.Run(ctx, h.Store, h.config.TrustDomain) },
-		Release: h.Cluster.Release,
+		Check:    func(ctx context.Context) (fsck.Report, error) { return fsck.Run(ctx, h.Store, h.config.TrustDomain) },
+		Release:  h.Cluster.Release,
+		Recorded: h.Cluster.RecordAdoption,
+	}
+	o.Adopt = func(ctx context.Context, actor, reason string) error {
+		err := Adopt(ctx, h.Store, actor, reason)
+		if errors.Is(err, store.ErrNotForeign) {
+			return fmt.Errorf("%w: %w", api.ErrNothingToAdopt, err)
+		}
+		return err
 	}
 	o.BackupArchive = func(w io.Writer) error { return backup.Write(w, h.config.DataDir) }
 	switch s := h.Store.(type) {
 	case *embedded.Store:
 		o.Backup = s.Backup
 	case *redis.Store:
-		o.Adopt = func(ctx context.Context, actor, reason string) error {
-			err := s.Adopt(ctx, actor, reason)
-			if errors.Is(err, redis.ErrKnown) {
-				return fmt.Errorf("%w: %w", api.ErrNothingToAdopt, err)
-			}
-			return err
-		}
-		o.Recorded, o.Others = h.Cluster.RecordAdoption, h.Cluster.Others
-		o.FormatDue = h.format.Due
+		o.Others, o.FormatDue = h.Cluster.Others, h.format.Due
 	}
 	return o
 }

@@ -16,6 +16,9 @@ type Dump struct {
 	Resume   uint64    // above every revision that the source can have issued since
 	Clock    time.Time // the store's clock, which must not fall
 
+	Generation uint64
+	Adoption   *store.Adoption // that began the generation, or nil
+
 	Records iter.Seq2[string, store.Record]
 	Members iter.Seq[store.IndexWrite]
 	Entries iter.Seq2[store.Append, error] // of each log, in order
