@@ -25,12 +25,15 @@ func (s *System) StartRedis() *Redis {
 	return s.startRedis("redis")
 }
 
-// StartReplica starts a replica of a server.
+// StartReplica starts a replica of a server, and waits until it is online.
 func (s *System) StartReplica(master *Redis) *Redis {
 	s.t.Helper()
 	ip, port, _ := net.SplitHostPort(master.Address)
 	Must(s.t, master.Do(RedisPassword, "CONFIG", "SET", "repl-diskless-sync-delay", "0"))
-	return s.startRedis("replica", "--replicaof", ip, port, "--masterauth", RedisPassword)
+	replica := s.startRedis("replica", "--replicaof", ip, port, "--masterauth", RedisPassword)
+	const online = `assert(string.find(redis.call("INFO", "replication"), "state=online")); return 1`
+	Eventually(s.t, func() error { return master.Do(RedisPassword, "EVAL", online, 0) })
+	return replica
 }
 
 func (s *System) startRedis(name string, args ...string) *Redis {
