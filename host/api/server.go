@@ -28,6 +28,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/api/httpapi"
 	"github.com/dodona-project/dodona/host/internal/api/ofrep"
 	"github.com/dodona-project/dodona/host/internal/domain/access"
+	"github.com/dodona-project/dodona/host/internal/domain/members"
 	"github.com/dodona-project/dodona/host/internal/state/cluster"
 	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	"github.com/dodona-project/dodona/host/snapshot"
@@ -47,7 +48,7 @@ type Options struct {
 	Plaintext    bool                 // callers need no credential and act as PlaintextActor; dev-only methods are denied
 	Identity     Identity             // enables mTLS
 	TrustDomain  spiffeid.TrustDomain // required of client certificates
-	Environment  string               // required of workers and checkers; empty = any
+	Environment  string               // required of workers and checkers; empty = that of the first one
 	Published    Environment          // that of the published configuration, which overrides Environment; may be nil
 	Caps         Caps
 	Bounds       Bounds
@@ -87,6 +88,7 @@ func NewEdge(o Options) (*Edge, error) {
 		return nil, errors.New("api: exactly one of Identity, Dev and Plaintext must be set")
 	}
 	tokens := access.NewTokens(o.HostAdmin.Actions, o.HostAdmin.Audit)
+	environments := members.NewEnvironments(o.HostAdmin.Store, o.Alarms, o.Logger)
 	guard, err := admission.New(admission.Options{
 		Dev: o.Dev, Plaintext: o.Plaintext, Identity: o.Identity, TrustDomain: o.TrustDomain,
 		Roles: o.Roles, Revocations: o.Revocations, Reauthorise: o.Reauthorise, Tokens: tokens,
@@ -96,7 +98,7 @@ func NewEdge(o Options) (*Edge, error) {
 				o.ControlPlane.Sessions.AwaitReconnects()
 			}
 		},
-		Environment: o.Environment, Published: o.Published, Version: o.HostAdmin.Version, Alarms: o.Alarms,
+		Environment: o.Environment, Published: o.Published, Members: environments, Version: o.HostAdmin.Version, Alarms: o.Alarms,
 		Caps: o.Caps, Bounds: o.Bounds, SendTimeout: o.SendTimeout, Memory: o.Memory,
 		Codec: xdsCodec{snapshot.Codec()}, Logger: o.Logger, Registerer: o.Registerer,
 	})

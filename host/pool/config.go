@@ -185,6 +185,9 @@ func (p *Pool) Publish(ctx context.Context, actor string, req *controlplanev1.Pu
 			if err := store.Save(tx, configKey, state); err != nil {
 				return err
 			}
+			if err := recordEnvironment(tx, next.Cluster.Environment); err != nil {
+				return err
+			}
 			return p.o.Audit.Append(tx, audit.PoolChain, audit.Entry{Kind: "pool.config", Actor: actor, Detail: map[string]string{"revision": strconv.FormatUint(state.Revision, 10)}})
 		})
 	}); err != nil {

@@ -65,7 +65,7 @@ This is the reference for the gRPC services ` + "`WorkerControlPlane`" + `, ` + 
 [control-plane conventions](api-control-plane.md#for-all-calls).
 
 **Authorization.** A worker or checker may use only the ID in its certificate. Its environment must
-match the published configuration's, or the host's if none is published. Otherwise the call returns
+match the published configuration's, or else the host's, or else the first member's. Otherwise the call returns
 PERMISSION_DENIED. A host configured for plaintext sends proxy credentials only to loopback peers.
 
 **Sessions.** Worker requests carry a session ID. A request with an outdated one has no effect and

@@ -140,7 +140,7 @@ func (g *Guard) admit(ctx context.Context, c Client, method string, rule *Rule, 
 	if err := g.requireSecureTransport(method, c.address); err != nil {
 		return err
 	}
-	if err := g.checkEnvironment(ctx, c.Caller, rule); err != nil {
+	if err := g.checkEnvironment(ctx, c.Caller, method, rule); err != nil {
 		return rpcstatus.FromError(g.opts.Logger, method, err)
 	}
 	if !g.shedder.allows(requestClass(*rule, req), stream, time.Now()) {
@@ -177,8 +177,8 @@ func (g *Guard) requireSecureTransport(method, address string) error {
 }
 
 // checkEnvironment denies workers and checkers from another environment. The published
-// configuration's environment takes precedence over the host's.
-func (g *Guard) checkEnvironment(ctx context.Context, c *authz.Caller, rule *Rule) error {
+// configuration's environment takes precedence over the host's, and that over the first member's.
+func (g *Guard) checkEnvironment(ctx context.Context, c *authz.Caller, method string, rule *Rule) error {
 	if c.ID.Environment == "" || rule.AnyRole {
 		return nil
 	}
@@ -190,7 +190,14 @@ func (g *Guard) checkEnvironment(ctx context.Context, c *authz.Caller, rule *Rul
 		}
 		want = cmp.Or(named, want)
 	}
-	if want != "" && c.ID.Environment != want {
+	if want == "" {
+		if method == donav1.Identity_IssueSvid_FullMethodName { // a renewal must not decide the environment
+			return nil
+		}
+		return g.opts.Members.Admit(ctx, c.ID)
+	}
+	g.opts.Members.Overrule()
+	if c.ID.Environment != want {
 		return refusal.New(refusal.Denied, "this identity belongs to environment %s, but this host serves %s", c.ID.Environment, want)
 	}
 	return nil

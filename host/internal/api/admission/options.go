@@ -15,6 +15,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/api/authz"
 	"github.com/dodona-project/dodona/host/internal/domain/access"
+	"github.com/dodona-project/dodona/host/internal/domain/members"
 	"github.com/dodona-project/dodona/host/internal/state/cluster"
 	"github.com/dodona-project/dodona/host/internal/support/alarm"
 )
@@ -34,7 +35,8 @@ type Options struct {
 	Monitor         *cluster.Monitor
 	Environment     string
 	Published       Environment
-	Version         string // of the host
+	Members         *members.Environments // decides if neither names an environment
+	Version         string                // of the host
 	Alarms          *alarm.Set
 
 	Caps        Caps

@@ -1,5 +1,6 @@
 // Package members lists the gateways and external checkers, and raises an alarm for one that
 // disappears without shutting down. Package api calls [Registry], and every host runs a [Monitor].
+// Package admission calls [Environments].
 //
 // It reads the registrations that packages pool and check store, which hosts of every release
 // renew, and never changes them.

@@ -14,6 +14,7 @@ var alarmTitles = map[string]string{
 	"cluster-plugins": "a cluster plugin needs attention",
 	"controller":      "a controller needs attention",
 	"crossing":        "a call has crossed a boundary",
+	"environment":     "the pool serves several environments",
 	"gateway":         "a gateway has disappeared",
 	"identity":        "the CA or an identity needs attention",
 	"kubernetes":      "Kubernetes authentication needs attention",
