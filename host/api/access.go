@@ -20,7 +20,7 @@ func (s *accessServer) CreateApiToken(ctx context.Context, req *donav1.CreateApi
 	return s.tokens.Create(ctx, actor(ctx), req)
 }
 
-// ListApiTokens lists the unexpired tokens.
+// ListApiTokens lists the valid tokens.
 func (s *accessServer) ListApiTokens(ctx context.Context, _ *donav1.ListApiTokensRequest) (*donav1.ListApiTokensReply, error) {
 	tokens, err := s.tokens.List(ctx)
 	return &donav1.ListApiTokensReply{Tokens: tokens}, err

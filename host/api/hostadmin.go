@@ -9,6 +9,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/domain/access"
 	"github.com/dodona-project/dodona/host/internal/domain/notify"
 	"github.com/dodona-project/dodona/host/internal/domain/pluginpins"
 	"github.com/dodona-project/dodona/host/internal/support/alarm"
@@ -35,6 +36,8 @@ type HostAdmin struct {
 	Identities *identity.Issuer    // nil: this host issues none, or waits for its store
 	Archive    *audit.Retention    // nil while the host waits for its store
 	Pins       *pluginpins.Service // likewise
+
+	tokens *access.Tokens // set by NewEdge
 }
 
 // GetHost shows what this host is and how it is. It answers while the store does not.

@@ -24,13 +24,17 @@ func (s *HostAdmin) ListIdentities(ctx context.Context, _ *donav1.ListIdentities
 	return issuer.ListIdentities(ctx)
 }
 
-// RevokeIdentity blocks a SPIFFE ID on every host.
+// RevokeIdentity blocks a SPIFFE ID and its admin API tokens on every host.
 func (s *HostAdmin) RevokeIdentity(ctx context.Context, req *donav1.RevokeIdentityRequest) (*donav1.IdentityInfo, error) {
 	issuer, err := s.issuer()
 	if err != nil {
 		return nil, err
 	}
-	return issuer.Revoke(ctx, actor(ctx), req.SpiffeId, req.Reason)
+	info, err := issuer.Revoke(ctx, actor(ctx), req.SpiffeId, req.Reason)
+	if err != nil {
+		return nil, err
+	}
+	return info, s.tokens.RevokeCreatedBy(ctx, actor(ctx), info.SpiffeId)
 }
 
 // ReinstateIdentity lets a revoked SPIFFE ID enroll again.

@@ -88,6 +88,7 @@ func NewEdge(o Options) (*Edge, error) {
 		return nil, errors.New("api: exactly one of Identity, Dev and Plaintext must be set")
 	}
 	tokens := access.NewTokens(o.HostAdmin.Actions, o.HostAdmin.Audit)
+	o.HostAdmin.tokens = tokens
 	environments := members.NewEnvironments(o.HostAdmin.Store, o.Alarms, o.Logger)
 	guard, err := admission.New(admission.Options{
 		Dev: o.Dev, Plaintext: o.Plaintext, Identity: o.Identity, TrustDomain: o.TrustDomain,

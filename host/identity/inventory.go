@@ -71,6 +71,9 @@ func (i *Issuer) ListTokens(ctx context.Context) (reply *donav1.ListTokensReply,
 			if err := store.Parse(tokenKey(id), record, t); err != nil {
 				return err
 			}
+			if _, ended, err := creatingAPIToken(tx, t.GetCreatedBy()); ended || err != nil {
+				return err
+			}
 			if t.GetExpiresMs() > tx.Now().UnixMilli() && !revokesToken(revoked[digest(t.GetSpiffeId())], t) && !revokesToken(revoked[digest(t.GetCreatedBy())], t) {
 				reply.Tokens = append(reply.Tokens, &donav1.BootstrapTokenInfo{
 					TokenId: id, SpiffeId: t.GetSpiffeId(), ExpiresUnix: t.GetExpiresMs() / 1000, UsesLeft: t.GetUses(), CreatedBy: t.GetCreatedBy(),

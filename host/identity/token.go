@@ -89,6 +89,10 @@ func (i *Issuer) CreateToken(ctx context.Context, actor string, req TokenRequest
 		if len(there) >= limits.Tokens {
 			return refusal.New(refusal.Exhausted, "too many tokens: %d, maximum %d; revoke unused tokens", len(there), limits.Tokens)
 		}
+		lifetime, err := i.limitToCreator(tx, actor, ttl)
+		if err != nil {
+			return err
+		}
 		created := now.UnixMilli()
 		for _, party := range []string{id.String(), actor} {
 			r, err := loadRevocation(tx, party)
@@ -100,7 +104,7 @@ func (i *Issuer) CreateToken(ctx context.Context, actor string, req TokenRequest
 			}
 			created = max(created, r.GetRevokedMs()+1)
 		}
-		token.Expires = now.Add(ttl).Truncate(time.Millisecond) // as it is kept, and not a moment later
+		token.Expires = now.Add(lifetime).Truncate(time.Millisecond) // as it is kept, and not a moment later
 		if err := store.Save(tx, tokenKey(token.ID), &statev1.Token{
 			Id: token.ID, SpiffeId: id.String(), Hash: hash[:], CreatedMs: created, CreatedBy: actor, ExpiresMs: token.Expires.UnixMilli(), Uses: uses,
 		}); err != nil {
@@ -202,6 +206,9 @@ func (i *Issuer) granted(tx store.ReadTx, text, want string) (*statev1.Token, ID
 		if revokesToken(r, token) {
 			return nil, ID{}, errToken
 		}
+	}
+	if err := checkCreator(tx, token); err != nil {
+		return nil, ID{}, err
 	}
 	return token, whose, nil
 }

@@ -128,7 +128,7 @@ func (g *Guard) tokenCaller(ctx context.Context, text, address string) (*authz.C
 	case err != nil:
 		return nil, rpcstatus.FromError(g.opts.Logger, "verify an API token", err)
 	}
-	return &authz.Caller{Actor: "apitoken:" + token.Name + "/" + token.Id, Roles: []authz.Role{authz.Role(token.Role)}, Scope: token.Services,
+	return &authz.Caller{Actor: identity.APITokenActor(token), Roles: []authz.Role{authz.Role(token.Role)}, Scope: token.Services,
 		Token: true, Public: token.Role == access.Evaluator && !token.ServerFlags}, nil
 }
 

@@ -15,6 +15,7 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
@@ -31,7 +32,7 @@ const (
 	maxTTLSeconds     = 366 * day
 )
 
-func tokenKey(id string) string { return "apitoken/" + id }
+func tokenKey(id string) string { return identity.APITokenKey(id) }
 
 func validID(id string) bool {
 	return len(id) == 2*idBytes && strings.Trim(id, "0123456789abcdef") == ""
@@ -77,8 +78,13 @@ func (t *Tokens) Create(ctx context.Context, actor string, req *donav1.CreateApi
 		if err := makeRoom(tx); err != nil {
 			return err
 		}
-		info.CreatedUnix = time.Now().Unix()
-		info.ExpiresUnix = info.CreatedUnix + int64(cmp.Or(req.TtlSeconds, defaultTTLSeconds))
+		now := time.Now()
+		created, err := identity.APITokenCreationTime(tx, actor, now)
+		if err != nil {
+			return err
+		}
+		info.CreatedUnix = created
+		info.ExpiresUnix = now.Unix() + int64(cmp.Or(req.TtlSeconds, defaultTTLSeconds))
 		if err := store.Save(tx, tokenKey(info.Id), &statev1.ApiTokenState{Token: info, Hash: hash[:]}); err != nil {
 			return err
 		}
@@ -106,6 +112,12 @@ func unexpired(tx store.ReadTx, token *donav1.ApiToken) bool {
 	return now < token.GetExpiresUnix()
 }
 
+// valid reports whether a stored token is neither expired nor revoked with its creator.
+func valid(tx store.ReadTx, token *donav1.ApiToken) (bool, error) {
+	revoked, err := identity.APITokenRevoked(tx, token)
+	return !revoked && unexpired(tx, token), err
+}
+
 // makeRoom removes expired tokens and enforces the limit on the rest.
 func makeRoom(tx store.Tx) error {
 	entries, err := tx.Scan(tokenIndex, 0, store.MaxScore, 0)
@@ -130,8 +142,24 @@ func remove(tx store.Tx, id string) error {
 	return tx.IndexDelete(tokenIndex, id)
 }
 
-// List returns the unexpired tokens. A corrupt one has only its ID and expiry.
-func (t *Tokens) List(ctx context.Context) (tokens []*donav1.ApiToken, err error) {
+// List returns the valid tokens. A corrupt one has only its ID and expiry.
+func (t *Tokens) List(ctx context.Context) ([]*donav1.ApiToken, error) { return t.list(ctx, valid) }
+
+// RevokeCreatedBy revokes the tokens that end with an identity. They are invalid from the moment
+// that it is revoked; this records their end, and takes it past this host's cache.
+func (t *Tokens) RevokeCreatedBy(ctx context.Context, actor, creator string) error {
+	ended, err := t.list(ctx, func(_ store.ReadTx, token *donav1.ApiToken) (bool, error) {
+		return token.GetCreatedBy() == creator && identity.EndsWithCreator(token), nil
+	})
+	for _, token := range ended {
+		if err := t.Revoke(ctx, actor, token.Id); err != nil && !refusal.Is(err, refusal.NotFound) {
+			return err
+		}
+	}
+	return err
+}
+
+func (t *Tokens) list(ctx context.Context, selects func(store.ReadTx, *donav1.ApiToken) (bool, error)) (tokens []*donav1.ApiToken, err error) {
 	err = t.store.View(ctx, func(tx store.ReadTx) error {
 		tokens = nil
 		entries, err := tx.Scan(tokenIndex, 0, store.MaxScore, 0)
@@ -148,7 +176,11 @@ func (t *Tokens) List(ctx context.Context) (tokens []*donav1.ApiToken, err error
 			} else if err != nil {
 				return err
 			}
-			if unexpired(tx, state.Token) {
+			selected, err := selects(tx, state.Token)
+			if err != nil {
+				return err
+			}
+			if selected {
 				tokens = append(tokens, state.Token)
 			}
 		}

@@ -69,10 +69,14 @@ func (t *Tokens) load(ctx context.Context, id string, hash tokenHash) (token *do
 			return err
 		}
 		token = nil
-		if subtle.ConstantTimeCompare(hash[:], state.Hash) == 1 && unexpired(tx, state.Token) {
+		if subtle.ConstantTimeCompare(hash[:], state.Hash) != 1 {
+			return nil
+		}
+		isValid, err := valid(tx, state.Token)
+		if isValid {
 			token = state.Token
 		}
-		return nil
+		return err
 	})
 	if err == nil && token == nil {
 		err = ErrInvalidToken
