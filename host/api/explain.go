@@ -11,6 +11,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/service"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/bucket"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
@@ -28,7 +29,12 @@ func (s *insightsServer) Explain(ctx context.Context, req *donav1.ExplainRequest
 	if err := cmp.Or(refusal.Check("service", limits.Service(req.Service)), refusal.Check("caller_region", limits.OptionalName(req.CallerRegion))); err != nil {
 		return nil, err
 	}
-	_, built, err := s.c.status(ctx, req.Service, nil)
+	if req.CallerService != "" {
+		if err := refusal.Check("caller_service", limits.Service(req.CallerService)); err != nil {
+			return nil, err
+		}
+	}
+	status, built, err := s.c.status(ctx, req.Service, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -38,6 +44,9 @@ func (s *insightsServer) Explain(ctx context.Context, req *donav1.ExplainRequest
 		return nil, err
 	}
 	reply := &donav1.ExplainReply{Version: current.Config.Version, CallerRegion: req.CallerRegion, Boundary: current.Boundary()}
+	if req.CallerService != "" {
+		defer markWithheld(reply, built, status.Shared, req.CallerService)
+	}
 	if req.Flag != "" {
 		return reply, explainFlag(reply, program, req.Flag, request)
 	}
@@ -61,6 +70,15 @@ func (s *insightsServer) Explain(ctx context.Context, req *donav1.ExplainRequest
 		}
 	}
 	return reply, explainValueFlags(ctx, reply, program, current.Config.Flags, request)
+}
+
+// markWithheld replaces the results of the flags that a service does not receive with the reason.
+func markWithheld(reply *donav1.ExplainReply, built *service.Snapshot, shared *donav1.SharedService, caller string) {
+	for i, f := range reply.Flags {
+		if why := built.WhyWithheld(f.Flag, caller, shared); why != "" {
+			reply.Flags[i] = &donav1.ExplainedFlag{Flag: f.Flag, Reason: donav1.Reason_REASON_ERROR, Detail: []string{why}}
+		}
+	}
 }
 
 func explainValueFlags(ctx context.Context, reply *donav1.ExplainReply, p *decide.Program, flags []*donav1.FlagRule, request decide.Request) error {

@@ -43,6 +43,8 @@ type Snapshot struct {
 	regions *regions.Table       // nil if none was ever defined
 	views   map[string]*Snapshot // by boundary; nil if the service is exempt
 	closed  bool                 // a view whose boundary has no region that the policy allows
+
+	private privateFlags
 }
 
 // Build makes the snapshot of a service from what the store holds at one
@@ -89,6 +91,9 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 	if changes.known && !changes.other {
 		next.flags, next.Config.Flags = previous.flags, previous.Config.Flags
 	} else if err := next.readFlags(tx, service, previous); err != nil {
+		return nil, err
+	}
+	if err := p.readPrivateFlags(tx, next, previous); err != nil {
 		return nil, err
 	}
 	if err := next.readEndpoints(tx, service, previous, changes); err != nil {
@@ -310,6 +315,7 @@ func (s source) Build(tx store.ReadTx, service string, previous *snapshot.Built)
 			built.Views[boundary] = view.built()
 		}
 	}
+	addPublicViews(built)
 	return built, nil
 }
 

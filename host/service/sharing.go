@@ -77,6 +77,7 @@ func (p *Plane) SetShared(ctx context.Context, actor string, req *donav1.SetShar
 	}
 	service := req.GetService()
 	next := &donav1.SharedService{Service: service, Consumers: req.GetConsumers(), AllowedRegions: req.GetAllowedRegions()}
+	ctx = store.WithPriority(ctx, store.Critical) // a full store must not keep a caller's access open
 	return p.store.Update(ctx, store.Hard, func(tx store.Tx) error {
 		old, err := p.Shared(tx, service)
 		if err != nil {
@@ -89,12 +90,16 @@ func (p *Plane) SetShared(ctx context.Context, actor string, req *donav1.SetShar
 			if err := tx.Delete(sharedKey(service)); err != nil {
 				return err
 			}
+			if err := p.touch(tx, service, change{urgent: true}); err != nil {
+				return err
+			}
 			return p.audit.Append(tx, service, audit.Entry{Kind: "shared.delete", Actor: actor, Detail: sharedDetail(old)})
 		}
 		if old != nil && proto.Equal(old, next) {
 			return nil
 		}
-		if err := p.Ensure(tx, service); err != nil {
+		// A new version, because the rule decides who gets server-only flags.
+		if err := p.touch(tx, service, change{urgent: true, configured: true}); err != nil {
 			return err
 		}
 		if err := store.Save(tx, sharedKey(service), &statev1.SharedState{Shared: next}); err != nil {

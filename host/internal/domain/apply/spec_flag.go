@@ -193,7 +193,7 @@ func formOf(f *flag) *flagForm {
 func flagCodec(target *flag) codec {
 	f := formOf(target)
 	c := object(append(f.infoFields(), []field{
-		{"server_only", boolean(&f.info.ServerOnly), "Hides the flag from evaluator tokens without `--server-flags`, such as those of browsers. If you omit the key, the stored value is kept, even with `--prune`."},
+		{"server_only", boolean(&f.info.ServerOnly), "Hides the flag from evaluator tokens without `--server-flags`, such as those of browsers, and from other services that `sharing.consumers` does not name. If you omit the key, the stored value is kept, even with `--prune`."},
 		{"type", enum(&f.Type, "routing", "bool", "string", "number", "json"), "A routing flag sends requests to a variant. The other types return a value to your code. Changing the type requires `--prune`. Default: `routing`."},
 		{"values", named(f.values, maxFlagValues, literalCodec), "Names for the flag's values, such as `{small: 20, large: 50}`. The flag can serve only these, unless you set `allow_unnamed` or each value is its own name."},
 		{"allow_unnamed", boolean(&f.allowUnnamed), "Also accepts values that are not listed in `values`."},

@@ -26,7 +26,7 @@ func (o *writeOptions) register(cmd *cobra.Command, s subject) {
 	fl.StringVar(&o.info.Description, "description", "", "what the "+string(s)+" is for; up to 1,024 bytes")
 	fl.StringVar(&o.info.Owner, "owner", "", "the responsible team or person; up to 256 bytes")
 	if s == "flag" {
-		fl.BoolVar(&o.info.ServerOnly, "server-only", false, "hide the flag from browsers, whose evaluator tokens lack --server-flags")
+		fl.BoolVar(&o.info.ServerOnly, "server-only", false, "hide the flag from browsers, whose evaluator tokens lack --server-flags, and from other services that dona share set does not name")
 	}
 	reasonFlag(cmd, &o.reason)
 }

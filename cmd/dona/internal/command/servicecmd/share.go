@@ -23,10 +23,12 @@ func shareSetCommand(a *cliapp.App) *cobra.Command {
 		Use:   "set SERVICE --consumer SERVICE",
 		Short: "Restrict discovery of a service to specific consumers and regions",
 		Example: `  dona share set checkout --consumer shop,edge --region eu-west
-  dona share set checkout --consumer '*' --region eu-west`,
+  dona share set checkout --consumer '*' --region eu-west
+  dona share set checkout --consumer '*,reports'`,
 		Long: `This replaces the existing rule. Watch streams of consumers that lose access are closed
 immediately. Servers that use the Go SDK's mTLS also reject their calls; --region
-restricts only discovery.`,
+restricts only discovery. Only the consumers that you name receive the service's
+server-only flags; name them beside '*' to keep discovery open.`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request.Service = args[0]

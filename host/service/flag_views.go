@@ -1,0 +1,167 @@
+package service
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
+	"github.com/dodona-project/dodona/host/snapshot"
+	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
+)
+
+// Server-only flags go only to their service and to the consumers that its sharing rule names.
+// Other watchers get a public view, which exists beside the snapshot and beside each of its other
+// views. The names are part of a version, so a change of the sharing rule has to make a new one.
+
+// publicSuffix turns the name of a view, or "" for the snapshot itself, into that of its public view.
+const publicSuffix = "/public"
+
+// privateFlags is the difference between a snapshot and its public view.
+type privateFlags struct {
+	// causes has the key of each flag and segment that the public view lacks. The value is the
+	// server-only flag that a flag is or depends on, and empty for a segment.
+	causes  map[string]string
+	readers []string // the sharing rule's consumers
+}
+
+// readPrivateFlags requires the flags of s.
+func (p *Plane) readPrivateFlags(tx store.ReadTx, s, previous *Snapshot) error {
+	s.private.causes = previous.private.causes
+	if !slices.Equal(s.flags, previous.flags) {
+		s.private.causes = findPrivateFlags(s.flags)
+	}
+	if len(s.private.causes) == 0 {
+		return nil
+	}
+	shared, err := p.Shared(tx, s.Config.Service)
+	s.private.readers = shared.GetConsumers()
+	return corruption.Ignore(err) // a corrupt rule names nobody
+}
+
+// findPrivateFlags returns privateFlags.causes. Routing flags and all that they depend on are
+// public, because every caller must route alike. A value flag that depends on a private one is
+// private, because it cannot be evaluated alone. A segment is public only while a public flag uses
+// it, so it is not revealed before its first flag is created or after its last one is deleted.
+func findPrivateFlags(flags []*item[*donav1.FlagRule]) map[string]string {
+	uses, usedBy := map[string][]string{}, map[string][]string{}
+	for _, f := range flags {
+		for _, c := range flagrule.AllConditions(f.message) {
+			if key := flagrule.Reference(c); key != "" {
+				uses[f.id], usedBy[key] = append(uses[f.id], key), append(usedBy[key], f.id)
+			}
+		}
+	}
+	public := map[string]string{}
+	for _, f := range flags {
+		if flagrule.Routes(f.message) {
+			markReachable(public, uses, f.id, f.id)
+		}
+	}
+	causes := map[string]string{}
+	for _, f := range flags {
+		if _, routes := public[f.id]; f.state.Info.GetServerOnly() && !routes {
+			markReachable(causes, usedBy, f.id, f.id)
+			causes[f.id] = f.id
+		}
+	}
+	for _, f := range flags {
+		if _, private := causes[f.id]; !private && !flagrule.IsSegment(f.message) {
+			markReachable(public, uses, f.id, f.id)
+		}
+	}
+	for _, f := range flags {
+		if _, used := public[f.id]; !used && flagrule.IsSegment(f.message) {
+			causes[f.id] = ""
+		}
+	}
+	return causes
+}
+
+// markReachable gives a mark to key and to all that its edges lead to, unless they have one.
+func markReachable(marks map[string]string, edges map[string][]string, key, mark string) {
+	if _, marked := marks[key]; marked {
+		return
+	}
+	marks[key] = mark
+	for _, next := range edges[key] {
+		markReachable(marks, edges, next, mark)
+	}
+}
+
+// readsAllFlags reports whether the workloads of a service get the snapshot's private flags.
+func (s *Snapshot) readsAllFlags(caller string) bool {
+	named := caller != everyone && slices.Contains(s.private.readers, caller)
+	return len(s.private.causes) == 0 || caller == s.Config.Service || named
+}
+
+// WhyWithheld explains why the workloads of a service do not get a flag. It is empty if they do.
+// shared is the sharing rule, if there is one.
+func (s *Snapshot) WhyWithheld(flag, caller string, shared *donav1.SharedService) string {
+	fix := fmt.Sprintf("to change that, add %s to the consumers in dona share set %s", caller, s.Config.Service)
+	if !consumes(shared, caller) {
+		return fmt.Sprintf("%s is not shared with %s; %s", s.Config.Service, caller, fix)
+	}
+	cause := s.private.causes[flag]
+	if cause == "" || s.readsAllFlags(caller) {
+		return ""
+	}
+	what := "is server-only"
+	if cause != flag {
+		what = "depends on the server-only flag " + cause
+	}
+	return fmt.Sprintf("%s does not receive this flag, which %s; %s", caller, what, fix)
+}
+
+// ReaderView returns the [snapshot.Watcher.View] that selects as view does, without the flags that
+// the workloads of the service caller may not read.
+func ReaderView(caller string, view func(*snapshot.Built) string) func(*snapshot.Built) string {
+	return func(b *snapshot.Built) string {
+		name := view(b)
+		if b.Carry.(*Snapshot).readsAllFlags(caller) {
+			return name
+		}
+		if b.Views[name] == nil { // such a name selects the snapshot itself
+			name = ""
+		}
+		return name + publicSuffix
+	}
+}
+
+// addPublicViews gives a snapshot and each of its views a public view, if it has private flags.
+func addPublicViews(b *snapshot.Built) {
+	s := b.Carry.(*Snapshot)
+	if len(s.private.causes) == 0 {
+		return
+	}
+	flags := slices.DeleteFunc(slices.Clone(s.flags), func(f *item[*donav1.FlagRule]) bool {
+		_, private := s.private.causes[f.id]
+		return private
+	})
+	views := map[string]*snapshot.Built{publicSuffix: s.withFlags(flags).built()}
+	for name, view := range b.Views {
+		views[name+publicSuffix] = view.Carry.(*Snapshot).withFlags(flags).built()
+	}
+	maps.Copy(views, b.Views)
+	b.Views = views
+}
+
+// withFlags returns a sealed copy of what watchers get, with other flags.
+func (s *Snapshot) withFlags(flags []*item[*donav1.FlagRule]) *Snapshot {
+	s = cmp.Or(s.watched, s)
+	next := *s
+	next.Config, next.flags, next.watched = &donav1.ConfigSnapshot{}, flags, nil
+	shallowCopy := next.Config.ProtoReflect()
+	s.Config.ProtoReflect().Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
+		shallowCopy.Set(field, value)
+		return true
+	})
+	next.Config.Flags = messages(flags)
+	next.seal()
+	return &next
+}
