@@ -22,6 +22,7 @@ import (
 	"github.com/dodona-project/dodona/plugins/strategy"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
+	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
 // The test binary is the host's program: built-ins run as processes of it.
@@ -30,7 +31,11 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-func startHost(t *testing.T) *plugins.Host { return startHostWith(t, plugins.Options{}) }
+func startHost(t *testing.T) *plugins.Host {
+	return startHostWith(t, plugins.Options{Plugins: map[plugins.ID]plugins.PluginConfig{
+		{Kind: plugins.KindAnalysis, Name: "webhook"}: {HostEnv: map[string]string{backend.Env: `[{"URL": "http://127.0.0.1:1"}]`}},
+	}})
+}
 
 func startHostWith(t *testing.T, o plugins.Options) *plugins.Host {
 	t.Helper()
@@ -227,8 +232,9 @@ func TestConfigurations(t *testing.T) {
 		{plugins.KindAnalysis, "prometheus", map[string]any{"min_denominator": 1}, "requires numerator and denominator"},
 		{plugins.KindAnalysis, "webhook", map[string]any{}, "url"},
 		{plugins.KindAnalysis, "webhook", map[string]any{"url": "http://127.0.0.1:1/x"}, ""},
+		{plugins.KindAnalysis, "webhook", map[string]any{"url": "http://127.0.0.1:2/x"}, "webhook.servers"},
 		{plugins.KindAnalysis, "webhook", map[string]any{"url": "file:///etc/passwd"}, "http:// or https://"},
-		{plugins.KindAnalysis, "webhook", map[string]any{"url": "http://127.0.0.1:1/x", "headers": map[string]any{"X": "HOME"}}, "WEBHOOK_HOSTS"},
+		{plugins.KindAnalysis, "webhook", map[string]any{"url": "http://127.0.0.1:1/x", "headers": map[string]any{"X": "HOME"}}, "only WEBHOOK_* variables"},
 		{plugins.KindAnalysis, "webhook", map[string]any{"url": "http://127.0.0.1:1/x", "headers": []any{"X"}}, "/headers"},
 		{plugins.KindAnalysis, "webhook", map[string]any{"url": "http://127.0.0.1:1/x", "method": "PUT"}, "method"},
 		{plugins.KindProbe, "http", map[string]any{}, ""},

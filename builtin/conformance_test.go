@@ -1,6 +1,8 @@
 package builtin_test
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"runtime/debug"
 	"slices"
@@ -12,12 +14,12 @@ import (
 	"github.com/dodona-project/dodona/plugins/external"
 	"github.com/dodona-project/dodona/plugins/plugintest"
 	"github.com/dodona-project/dodona/sdk/plugin"
+	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
 // needs are what built-ins are configured with to be tested.
 var needs = map[string][]plugintest.Option{
 	"probe":              {plugintest.Env(builtin.ProbeAllow, "loopback"), plugintest.Config(`{"allow":["loopback"]}`)},
-	"analysis/webhook":   {plugintest.Config(`{"url":"http://${TARGET}/judge"}`)},
 	"analysis/http-json": {plugintest.Config(`{"url":"http://${TARGET}/","path":"value"}`)},
 	"analysis/exec":      {plugintest.Config(`{"command":"unknown"}`)},
 	"probe/exec":         {plugintest.Config(`{"command":"unknown","allow":["loopback"]}`)},
@@ -40,8 +42,18 @@ func TestConformance(t *testing.T) {
 	commands := commandDir(t)
 	installScript(t, commands, "exit 3", external.Command{Name: "unknown"})
 	t.Setenv(plugins.CommandDirEnv, commands.Path()) // for the runs in this process
+	// webhook calls only a server that it knows at its start, which the suite's own is not.
+	judge := httptest.NewUnstartedServer(http.NotFoundHandler())
+	judge.Config.SetKeepAlivesEnabled(false)
+	judge.Start()
+	t.Cleanup(judge.Close)
+	servers := `[{"URL":"` + judge.URL + `"}]`
+	t.Setenv(backend.Env, servers)
 	options := func(id plugins.ID) []plugintest.Option {
 		o := slices.Concat(needs[string(id.Kind)], needs[id.String()])
+		if id.Name == "webhook" {
+			o = append(o, plugintest.Env(backend.Env, servers), plugintest.Config(`{"url":"`+judge.URL+`/judge"}`))
+		}
 		if id.Name == "exec" { // each call starts a process
 			o = append(o, plugintest.Env(plugins.CommandDirEnv, commands.Path()), plugintest.Quick())
 		}

@@ -22,7 +22,7 @@ import (
 const SecretPrefix = "secret:"
 
 // publicEnv are variables whose values are not masked.
-var publicEnv = []string{"PROBE_ALLOW", "WEBHOOK_HOSTS", "SSL_CERT_FILE", "SSL_CERT_DIR", "NO_PROXY", "no_proxy", "PATH", "LANG", "TZ"}
+var publicEnv = []string{"PROBE_ALLOW", "SSL_CERT_FILE", "SSL_CERT_DIR", "NO_PROXY", "no_proxy", "PATH", "LANG", "TZ"}
 
 // minSecretLine is the shortest line of a multi-line secret that is masked by itself.
 const minSecretLine = 16

@@ -9,14 +9,11 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/dodona-project/dodona/builtin/internal/fetch"
 )
 
 const (
-	// hostsVariable lists the hosts that may be asked, separated by commas, each
-	// as host or host:port. Without it any host may be, and no header is sent
-	// from the environment.
-	hostsVariable = "WEBHOOK_HOSTS"
-
 	maxHeaders = 16
 	maxURL     = 2048
 )
@@ -35,7 +32,7 @@ var (
 // Config is what a query's config may hold.
 type Config struct {
 	// URL is asked by POST. It is shown to all who may see the rollout.
-	URL string `json:"url" jsonschema:"maxLength=2048,description=http:// or https:// URL to POST to; must not contain user info or a query or fragment"`
+	URL string `json:"url" jsonschema:"maxLength=2048,description=URL below a configured server to POST to; must not contain user info or a query or fragment"`
 	// Headers are the names of headers, each with the environment variable of the
 	// plugin that holds its value.
 	Headers map[string]string `json:"headers,omitempty" jsonschema:"description=map from header name to the WEBHOOK_ environment variable that contains its value"`
@@ -56,24 +53,11 @@ func (c Config) Check() error {
 	case len(c.Headers) > maxHeaders:
 		return fmt.Errorf("headers: at most %d are allowed, got %d", maxHeaders, len(c.Headers))
 	}
-	hosts := os.Getenv(hostsVariable)
-	if hosts != "" && !listed(u, hosts) {
-		return fmt.Errorf("url: host is not listed in %s; add %.64q or use another host", hostsVariable, u.Host)
-	}
-	if hosts == "" && len(c.Headers) > 0 {
-		return fmt.Errorf("headers require %s in the plugin's environment; they are sent only to the hosts it lists", hostsVariable)
+	if !fetch.Configured(&http.Request{URL: u}) {
+		return errors.New("add url to plugins.analysis.webhook.servers in the host's configuration")
 	}
 	_, err = c.header()
 	return err
-}
-
-func listed(u *url.URL, hosts string) bool {
-	for host := range strings.SplitSeq(hosts, ",") {
-		if host = strings.TrimSpace(host); host != "" && (strings.EqualFold(host, u.Host) || strings.EqualFold(host, u.Hostname())) {
-			return true
-		}
-	}
-	return false
 }
 
 // header looks the headers up in the environment.
@@ -87,8 +71,8 @@ func (c Config) header() (http.Header, error) {
 			return nil, fmt.Errorf("headers: the name %.64q is not allowed: use only letters, digits and -, and no reserved header names", name)
 		case h.Get(canonical) != "":
 			return nil, fmt.Errorf("headers: duplicate header %s (names are case-insensitive)", canonical)
-		case !variable.MatchString(from) || from == hostsVariable:
-			return nil, fmt.Errorf("headers: only WEBHOOK_* variables other than %s are allowed, but %s uses %.64q", hostsVariable, canonical, from)
+		case !variable.MatchString(from):
+			return nil, fmt.Errorf("headers: only WEBHOOK_* variables are allowed, but %s uses %.64q", canonical, from)
 		case value == "":
 			return nil, fmt.Errorf("headers: %s is not set in the plugin's environment (required by header %s)", from, canonical)
 		case strings.ContainsFunc(value, func(r rune) bool { return r < ' ' || r > '~' }):

@@ -3,7 +3,7 @@
 // registers [Analysis].
 //
 // A response must be complete, name the requested rollout and step, and contain pass, breach
-// or a finite number. Anything else is MISSING, and the detail starts with the reason. Secrets
-// come from the plugin's environment and go only to the hosts listed there; a rollout can only
-// name the variable.
+// or a finite number. Anything else is MISSING, and the detail starts with the reason. Requests go
+// only to the servers in the host's configuration. Secrets come from there or from the plugin's
+// environment; a rollout can only name the variable.
 package webhook

@@ -23,6 +23,7 @@ import (
 
 	"github.com/dodona-project/dodona/builtin/analysis/webhook"
 	"github.com/dodona-project/dodona/builtin/internal/fetch"
+	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
 func TestMain(m *testing.M) {
@@ -33,6 +34,26 @@ func TestMain(m *testing.M) {
 		code = 1
 	}
 	os.Exit(code)
+}
+
+// allow configures the servers that the plugin may call.
+func allow(t testing.TB, urls ...string) {
+	var servers []backend.Server
+	for _, url := range urls {
+		servers = append(servers, backend.Server{URL: url})
+	}
+	text, err := json.Marshal(servers)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv(backend.Env, string(text))
+}
+
+// serve starts the only configured server.
+func serve(t testing.TB, handler http.Handler) *httptest.Server {
+	s := httptest.NewServer(handler)
+	allow(t, s.URL)
+	return s
 }
 
 // request asks about step 2 of rollout r1.
@@ -140,7 +161,7 @@ func TestAnswers(t *testing.T) {
 		{name: "a byte too long", body: says(`,"value":1`) + strings.Repeat(" ", 1<<20-len(says(`,"value":1`))+1), want: "MISSING bad body: more than 1048576 bytes"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			s := serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				if c.status != 0 {
 					w.WriteHeader(c.status)
 				}
@@ -160,7 +181,7 @@ func TestAnswers(t *testing.T) {
 
 // A long line is cut; what is cut stays text.
 func TestLongDetail(t *testing.T) {
-	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	s := serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprint(w, says(`,"verdict":"breach","detail":"`+strings.Repeat("é", 1000)+`"`))
 	}))
 	defer s.Close()
@@ -173,7 +194,7 @@ func TestLongDetail(t *testing.T) {
 func TestRequest(t *testing.T) {
 	t.Setenv("WEBHOOK_TOKEN", "Bearer s3cret")
 	var got, kind, token string
-	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	s := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		text, err := io.ReadAll(r.Body)
 		if err != nil || r.Method != http.MethodPost || r.URL.Path != "/judge" {
 			t.Errorf("%s %s: %v", r.Method, r.URL, err)
@@ -182,7 +203,6 @@ func TestRequest(t *testing.T) {
 		fmt.Fprint(w, says(`,"value":1`))
 	}))
 	defer s.Close()
-	t.Setenv("WEBHOOK_HOSTS", "example.org, "+strings.ToUpper(strings.TrimPrefix(s.URL, "http://")))
 	c := webhook.Config{URL: s.URL + "/judge", Headers: map[string]string{"authorization": "WEBHOOK_TOKEN"}}
 	req := request()
 	req.CanaryAddresses, req.StableAddresses, req.StepDuration = []string{"10.0.0.7:8080"}, []string{"10.0.0.5:8080"}, durationpb.New(30*time.Second)
@@ -214,7 +234,7 @@ func TestRequest(t *testing.T) {
 // Redirects stay on the host that was named, and keep the question.
 func TestRequestWithAComparison(t *testing.T) {
 	bodies := make(chan string, 1)
-	s := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	s := serve(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		text, err := io.ReadAll(r.Body)
 		if err != nil {
 			t.Error(err)
@@ -243,7 +263,7 @@ func TestRedirects(t *testing.T) {
 		fmt.Fprint(w, says(`,"verdict":"pass"`))
 	}))
 	defer other.Close()
-	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	s := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/same":
 			http.Redirect(w, r, "/moved", http.StatusTemporaryRedirect)
@@ -268,8 +288,8 @@ func TestRedirects(t *testing.T) {
 		"/same":  "VALUE 1",
 		"/get":   "MISSING unreachable: redirect changes the method from POST to GET; use status 307 or 308",
 		"/loop":  "MISSING unreachable: too many redirects",
-		"/other": "MISSING unreachable: redirect to another host is not allowed",
-		"/file":  "MISSING unreachable: redirect to another host is not allowed",
+		"/other": "MISSING unreachable: redirect outside the configured server URL is not allowed",
+		"/file":  "MISSING unreachable: redirect outside the configured server URL is not allowed",
 	} {
 		if got := show(evaluate(t, webhook.Config{URL: s.URL + path}, request())); got != want {
 			t.Errorf("%s: %s, want %s", path, got, want)
@@ -279,7 +299,7 @@ func TestRedirects(t *testing.T) {
 
 // What was to be private is not carried into the clear.
 func TestRedirectFromHTTPS(t *testing.T) {
-	s := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	s := serve(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		t.Errorf("asked in the clear: %s", r.URL)
 	}))
 	defer s.Close()
@@ -302,7 +322,7 @@ func TestRedirectFromHTTPS(t *testing.T) {
 // An endpoint that never answers, or drips, or closes, is given up in time.
 func TestSlowAndBroken(t *testing.T) {
 	release := make(chan struct{})
-	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	s := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/drip":
 			fmt.Fprint(w, `{"version":1,`)
@@ -340,7 +360,7 @@ func TestSlowAndBroken(t *testing.T) {
 	if r := webhook.Evaluate(ctx, webhook.Config{URL: s.URL}, request()); r.Verdict != donav1.Verdict_VERDICT_MISSING {
 		t.Errorf("cancelled: %v", r)
 	}
-	gone := httptest.NewServer(http.NotFoundHandler())
+	gone := serve(t, http.NotFoundHandler())
 	gone.Close()
 	if got := show(evaluate(t, webhook.Config{URL: gone.URL}, request())); !strings.HasPrefix(got, "MISSING unreachable: ") {
 		t.Errorf("nobody listens: %s", got)
@@ -349,7 +369,7 @@ func TestSlowAndBroken(t *testing.T) {
 
 // What a configuration may say, and that no refusal tells a secret.
 func TestCheck(t *testing.T) {
-	t.Setenv("WEBHOOK_HOSTS", "ok.example:8443,plain.example")
+	allow(t, "https://ok.example:8443", "http://plain.example")
 	t.Setenv("WEBHOOK_TOKEN", "hush hush")
 	t.Setenv("WEBHOOK_EMPTY", "")
 	t.Setenv("WEBHOOK_LINES", "hush\r\nX-Evil: hush")
@@ -368,10 +388,10 @@ func TestCheck(t *testing.T) {
 		{ok, nil, ""},
 		{"https://OK.example:8443/", with("Authorization", "WEBHOOK_TOKEN"), ""},
 		{"http://plain.example/", nil, ""},
-		{"http://plain.example:9999/", nil, ""}, // listed without a port: any
-		{"https://ok.example/x", nil, "is not listed"},
-		{"https://ok.example.evil:8443/x", nil, "is not listed"},
-		{"https://127.0.0.1/", nil, "is not listed"},
+		{"http://plain.example:9999/", nil, "webhook.servers"},
+		{"https://ok.example/x", nil, "webhook.servers"},
+		{"https://ok.example.evil:8443/x", nil, "webhook.servers"},
+		{"https://127.0.0.1/", nil, "webhook.servers"},
 		{"", nil, "is not an http:// or https:// URL"},
 		{"ftp://ok.example:8443", nil, "is not an http:// or https:// URL"},
 		{"http://", nil, "is not an http:// or https:// URL"},
@@ -389,7 +409,6 @@ func TestCheck(t *testing.T) {
 		{ok, with("", "WEBHOOK_TOKEN"), "use only letters"},
 		{ok, with("X-Token", "OTHER_TOKEN"), "only WEBHOOK_* variables"},
 		{ok, with("X-Token", "PATH"), "only WEBHOOK_* variables"},
-		{ok, with("X-Token", "WEBHOOK_HOSTS"), "other than WEBHOOK_HOSTS"},
 		{ok, with("X-Token", ""), "only WEBHOOK_* variables"},
 		{ok, with("X-Token", "WEBHOOK_UNSET"), "WEBHOOK_UNSET is not set"},
 		{ok, with("X-Token", "WEBHOOK_EMPTY"), "WEBHOOK_EMPTY is not set"},
@@ -405,14 +424,9 @@ func TestCheck(t *testing.T) {
 		}
 	}
 
-	// Without a list any host may be asked, but nothing of the environment leaves.
-	t.Setenv("WEBHOOK_HOSTS", "")
-	if err := (webhook.Config{URL: "http://anybody.example"}).Check(); err != nil {
-		t.Error(err)
-	}
-	err := webhook.Config{URL: ok, Headers: with("Authorization", "WEBHOOK_TOKEN")}.Check()
-	if err == nil || !strings.Contains(err.Error(), "require WEBHOOK_HOSTS") {
-		t.Error(err)
+	allow(t)
+	if err := (webhook.Config{URL: ok}).Check(); err == nil || !strings.Contains(err.Error(), "webhook.servers") {
+		t.Errorf("without servers: %v", err)
 	}
 	// What was accepted is looked at again when it is used.
 	if got := show(evaluate(t, webhook.Config{URL: ok, Headers: with("Authorization", "WEBHOOK_TOKEN")}, request())); !strings.HasPrefix(got, "MISSING config: ") {
@@ -430,7 +444,7 @@ func FuzzAnswer(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	var body []byte
-	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(body) }))
+	s := serve(f, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(body) }))
 	f.Cleanup(s.Close)
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		body = raw
@@ -455,7 +469,7 @@ func FuzzAnswer(f *testing.F) {
 
 func TestRequestAfterThePromotion(t *testing.T) {
 	bodies := make(chan string, 1)
-	s := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	s := serve(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		text, err := io.ReadAll(r.Body)
 		if err != nil {
 			t.Error(err)

@@ -47,7 +47,8 @@ func install(t testing.TB, redis bool) *release {
 	r := &release{cluster: newCluster(newSandbox(t))}
 	r.check(os.CopyFS(r.Path("chart"), os.DirFS(repository+"/examples/deploy/helm/dodona")))
 	r.write("values.yaml", r.guide("services"))
-	flags := "-f values.yaml --set controller.canary.enabled=false,proxy.args={--service=checkout}"
+	flags := "-f values.yaml --set controller.canary.enabled=false,proxy.args={--service=checkout}" +
+		" --set host.config.plugins.analysis.webhook.servers[0].url=http://127.0.0.1:8081" // for the guide's smoke test
 	if redis {
 		r.start("redis", strings.Fields("redis-server --bind 127.0.0.1 --appendonly yes --appendfsync always")...)
 		flags += " --set host.replicas=2,redis.url=redis://127.0.0.1:6379"

@@ -37,7 +37,8 @@ func runHostScripts(t *testing.T, dir string) {
 	systest.Long(t)
 	s := systest.New(t, systest.Programs(t))
 	address, bootstrap, unused, dataDir := s.Address(), s.Address(), s.Address(), s.Path("data")
-	s.Start("host", nil, s.Program("dona-host"), "--dev", "--data-dir", dataDir, "--grpc-listen", address, "--bootstrap-listen", bootstrap, "--http-listen", s.Address())
+	config := s.Write("host.yaml", `plugins: {analysis: {webhook: {servers: [{url: "http://`+unused+`"}]}}}`)
+	s.Start("host", nil, s.Program("dona-host"), "--dev", "--config", config, "--data-dir", dataDir, "--grpc-listen", address, "--bootstrap-listen", bootstrap, "--http-listen", s.Address())
 	stop := serveEndpoint(address, "checkout", "v1", "eu-west")
 	t.Cleanup(func() {
 		if err := stop(); err != nil {

@@ -78,7 +78,7 @@ plugins:
   analysis:
     prometheus: {%[1]s}
     http-json: {%[1]s}
-    webhook: {%[1]s, env: {WEBHOOK_HOSTS: 127.0.0.1, WEBHOOK_KEY: {env: KEY}}}
+    webhook: {%[1]s, env: {WEBHOOK_KEY: {env: KEY}}}
 `, `servers: [{url: "`+backend+`/team", bearer_token: {env: KEY}}]`))
 	s.setenv("DONA_IDENTITY=cluster/admin/operator", "KEY="+secret, "DONA_CHECK_INTERVAL=200ms")
 	s.startHost("--config host.yaml")

@@ -79,7 +79,7 @@ const secret = "Bearer 0123456789"
 
 // allowWebhook lets the plugin call the receiver, and gives it the secret.
 func allowWebhook(h *systest.Host, hook *webhook) {
-	h.Configure(fmt.Sprintf("plugins:\n  analysis:\n    webhook:\n      env:\n        WEBHOOK_HOSTS: %s\n        WEBHOOK_TOKEN: %s\n", strings.TrimPrefix(hook.URL, "http://"), secret))
+	h.Configure(fmt.Sprintf("plugins:\n  analysis:\n    webhook:\n      servers: [{url: %q}]\n      env:\n        WEBHOOK_TOKEN: %s\n", hook.URL, secret))
 }
 
 // With each built-in provider as the only gate, a healthy canary is promoted, and one
