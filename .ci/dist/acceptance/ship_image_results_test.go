@@ -17,7 +17,7 @@ func TestShipImageResults(t *testing.T) {
 		run  func(*testing.T)
 	}{
 		{"wrong port", a.wrongPort}, {"replaced build", a.replacedBuild}, {"housekeeping", a.housekeeping},
-		{"persistent paths", a.persistentPaths}, {"own init", a.ownInit},
+		{"persistent paths", a.persistentPaths}, {"volume", a.volume}, {"own init", a.ownInit},
 	} {
 		if !t.Run(stage.name, stage.run) {
 			return
@@ -77,6 +77,19 @@ func (a realApplication) persistentPaths(t *testing.T) {
 	a.exits(t, 0, ship)
 	a.prints(t, "seed\nnew\nkept\n", "dona exec web -- cat /data/seed files/new")
 	a.prints(t, before, outside)
+}
+
+func (a realApplication) volume(t *testing.T) {
+	const ship = "dona ship web --image " + shopImage + " --pull=false" + urgently
+	const lines = "COPY data /state\nVOLUME /state\nUSER 1000\n"
+	a.buildImage(t, "v5", lines)
+	omits(t, a.exits(t, 0, ship), "warning")
+	container := "dona_web_" + a.stable(t)
+	a.exits(t, 0, "docker exec "+container+" sh -c 'echo new >>/state/seed'; systemctl restart web@"+a.stable(t))
+	a.prints(t, "seed\nnew\n", "docker exec "+container+" cat /state/seed")
+	a.buildImage(t, "v6", lines)
+	a.exits(t, 0, ship)
+	a.prints(t, "seed\nnew\n", "docker exec dona_web_"+a.stable(t)+" cat /state/seed")
 }
 
 func (a realApplication) ownInit(t *testing.T) {

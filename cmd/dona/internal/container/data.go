@@ -18,6 +18,7 @@ import (
 type Mount struct {
 	Source string `json:"source"`
 	Target string `json:"target"`
+	Volume bool   `json:"volume,omitempty"` // for a VOLUME of the image, so the user's own mount replaces it
 }
 
 // An Owner is a numeric user and group.

@@ -69,6 +69,9 @@ func (e Engine) NewSpec(ctx context.Context, service string, image *Image, varia
 	}
 	flags := append([]string{"--rm", "--init", "--pull", "never", "-e", "PORT=" + port}, logLimit...)
 	for _, m := range image.Mounts {
+		if m.Volume && providesVolume(args, m.Target) { // the settings have changed since the installation
+			continue
+		}
 		flags = append(flags, "--mount", "type=bind,source="+m.Source+",target="+m.Target)
 	}
 	if _, set := variables[forwardedIPs]; !set && gateways != "" {
@@ -82,10 +85,24 @@ func (e Engine) NewSpec(ctx context.Context, service string, image *Image, varia
 	return &Spec{image: image.ID, port: port, flags: append(flags, args...), command: command}, nil
 }
 
-// TemporaryVolumes returns the volumes of an inspected image on which nothing is mounted. The engine
-// deletes their data with the container.
-func (s *Spec) TemporaryVolumes(image *Image) []string {
-	return slices.DeleteFunc(slices.Clone(image.volumes), s.Mounts)
+// TemporaryVolumes returns the clean paths of an inspected image's volumes on which nothing is
+// mounted. The engine deletes their data with the container. It omits the directories for sockets, PID
+// files and temporary files, which two versions must not share.
+func (s *Spec) TemporaryVolumes(image *Image) (volumes []string) {
+	for _, volume := range image.volumes {
+		volume = path.Join("/", volume)
+		isRuntime := strings.HasPrefix(strings.TrimPrefix(volume, "/var")+"/", "/run/")
+		if volume != "/tmp" && !isRuntime && !providesVolume(s.flags, volume) {
+			volumes = append(volumes, volume)
+		}
+	}
+	slices.Sort(volumes)
+	return slices.Compact(volumes)
+}
+
+// providesVolume reports whether the flags may mount something on a path.
+func providesVolume(flags []string, target string) bool {
+	return slices.Contains(mountTargets(flags), target) || len(flagValues(flags, "--volumes-from")) > 0
 }
 
 // Port returns the port inside the container on which the application must listen.

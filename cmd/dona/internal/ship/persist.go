@@ -32,8 +32,8 @@ func (s *Site) DataDir(name string) string {
 // A seed is the first content of a persistent path.
 type seed struct{ path, dir string }
 
-// Persist connects the draft to the data of the site's persistent paths. It prepares the data that
-// does not exist yet, which Install then creates.
+// Persist connects the draft to the data of the site's persistent paths and of an image's volumes. It
+// prepares the data that does not exist yet, which Install then creates.
 func (d *Draft) Persist(ctx context.Context) (err error) {
 	switch {
 	case len(d.site.Persist) == 0 && d.Image == nil:
@@ -48,10 +48,6 @@ func (d *Draft) Persist(ctx context.Context) (err error) {
 	}
 	d.Tree.Digest, err = filetree.Digest(ctx, d.Dir())
 	return err
-}
-
-func (d *Draft) persists(volume string) bool {
-	return slices.ContainsFunc(d.site.Persist, func(name string) bool { return d.Image.Path(name) == path.Clean(volume) })
 }
 
 // allowsLink accepts the links that lead to the site's own writable directories, and those at a
@@ -169,7 +165,8 @@ func makeParents(tree *os.Root, name string) error {
 
 func (d *Draft) mountData(ctx context.Context) (err error) {
 	s := d.site
-	if len(s.Persist) == 0 {
+	volumes := d.unmountedVolumes()
+	if len(s.Persist) == 0 && len(volumes) == 0 {
 		return nil
 	}
 	files, err := container.OpenFiles(ctx, engineEnv(), d.Image, s.checkContainer())
@@ -186,6 +183,11 @@ func (d *Draft) mountData(ctx context.Context) (err error) {
 			return fmt.Errorf("%s: %w", name, err)
 		}
 	}
+	for _, volume := range volumes {
+		if err := d.mountVolume(ctx, files, volume, user); err != nil {
+			return fmt.Errorf("the image's volume %s: %w; to keep it in the engine instead, add -v NAME:%[1]s to %[3]s", volume, err, container.ArgsVariable)
+		}
+	}
 	return nil
 }
 
@@ -199,20 +201,27 @@ func (d *Draft) mount(ctx context.Context, files *container.Files, name string, 
 		return fmt.Errorf("%s also mounts %s; remove it there or from dona setup --persist", container.ArgsVariable, target)
 	case slices.ContainsFunc(d.Image.Mounts, overlaps):
 		return fmt.Errorf("in this image it is %s, which overlaps another persistent path", target)
-	case strings.ContainsAny(target, "\",\n"):
-		return fmt.Errorf("the engine cannot mount %q", target)
 	}
-	d.Image.Mounts = append(d.Image.Mounts, container.Mount{Source: s.DataDir(name), Target: target})
-	shipped, err := files.Stat(ctx, target)
-	switch {
-	case err != nil:
+	name = d.dataName(name)
+	if err := d.addMount(container.Mount{Source: s.DataDir(name), Target: target}); err != nil {
 		return err
+	}
+	shipped, err := files.Stat(ctx, target)
+	if err != nil {
+		return err
+	}
+	return d.seedFromImage(ctx, files, name, target, shipped, owner)
+}
+
+// seedFromImage prepares the data of name, unless it exists. shipped is what the image has at target.
+func (d *Draft) seedFromImage(ctx context.Context, files *container.Files, name, target string, shipped *tar.Header, owner container.Owner) error {
+	switch {
 	case shipped != nil && shipped.Typeflag != tar.TypeDir:
 		return errNotDirectory
 	case shipped != nil && owner.User == 0: // the entry point may change to the directory's owner
 		owner = container.Owner{User: shipped.Uid, Group: shipped.Gid}
 	}
-	if found, err := s.findData(name, owner); found || err != nil {
+	if found, err := d.site.findData(name, owner); found || err != nil {
 		return err
 	}
 	return d.addSeed(name, owner, func(dir string, o filetree.Options) (string, error) {
@@ -290,7 +299,7 @@ func (s *Site) unshared(name string, paths []string) ([]string, error) {
 	image, err := container.ReadImage(s.Dir(name))
 	isShared := func(persistent string) bool {
 		if image != nil {
-			return slices.ContainsFunc(image.Mounts, func(m container.Mount) bool { return m.Source == s.DataDir(persistent) })
+			return slices.ContainsFunc(image.Mounts, func(m container.Mount) bool { return s.mountsData(m, persistent) })
 		}
 		target, _ := os.Readlink(filepath.Join(s.Dir(name), persistent)) // empty unless it is a link
 		return target == s.DataDir(persistent)

@@ -60,12 +60,6 @@ func (d *Draft) Configure(ctx context.Context, stable string, changes map[string
 	if d.spec, err = s.containerSpec(ctx, d.Image, d.settings); err != nil {
 		return err
 	}
-	for _, volume := range d.spec.TemporaryVolumes(d.Image) {
-		if !d.persists(volume) {
-			s.warnf("the data in the image's volume %s is deleted at every restart and release; to keep it, add -v NAME:%[1]s to %s in %s, or pass it to dona setup --persist",
-				volume, container.ArgsVariable, s.SharedFile())
-		}
-	}
 	return s.engine.Check(ctx, d.spec, s.checkContainer())
 }
 
