@@ -65,8 +65,11 @@ func testNext(t *testing.T, a realApplication) {
 	if a.isImage {
 		a.sh(t, "./import-runtime.sh node /usr/bin/node /lib/*-linux-gnu/lib{resolv.so.2,rt.so.1}")
 	}
-	a.setUp(t, strings.NewReplacer("--health /up", "--health /", "gunicorn --threads 8 -b '0.0.0.0:{port}' app:app", row[0]))
-	a.sh(t, "echo "+row[2]+" >>/etc/dona/web.env\n"+guide(t, "Keep uploads and caches")[1])
+	a.setUp(t, strings.NewReplacer("--health /up", "--health /", "gunicorn --threads 8 -b '127.0.0.1:{port}' app:app", row[0]))
+	if !a.isImage { // an image must listen on all addresses of its container
+		a.sh(t, "echo "+row[2]+" >>/etc/dona/web.env")
+	}
+	a.sh(t, guide(t, "Keep uploads and caches")[1])
 
 	a.exits(t, 0, a.pack(t, ""))
 	a.exits(t, 0, getImage, "image/webp", "x-nextjs-cache: MISS")

@@ -309,6 +309,7 @@ func (s *shop) addMachine(t *testing.T) {
 	blocks := guide(t, "Add a machine")
 	if s.isImage {
 		s.added.installEngine(t)
+		blocks[1] = regexp.MustCompile(` -- .*`).ReplaceAllString(blocks[1], "")
 	}
 	invitation := regexp.MustCompile(`donajoin_\S+`).FindString(s.sh(t, blocks[0]))
 	s.added.sh(t, strings.Replace(blocks[1], "INVITATION", invitation, 1)+"echo CONTAINER_ARGS=--cap-drop=AUDIT_WRITE >>/etc/dona/web.env")

@@ -184,6 +184,7 @@ func (w *website) firstMachine(t *testing.T) {
 	w.first.write(t, "/srv/web/v2/app.py", application)
 	w.withoutLoss(t, func() { t.Log(w.first.sh(t, release)) })
 	w.awaitResponse(t, "v2 first")
+	omits(t, w.first.sh(t, "dona setup web --dry-run 2>&1"), "around the proxy")
 	for _, port := range []string{"7600", "7601", "7602"} {
 		w.second.fails(t, ": </dev/tcp/10.0.0.1/"+port, "Connection refused")
 	}
@@ -205,7 +206,7 @@ func (w *website) secondMachine(t *testing.T) {
 		w.second.sh(t, join) // the same machine can repeat it
 	})
 	w.spare.fails(t, join, "the invitation was already used")
-	join = "dona setup web --join - <<<" + invite()
+	join = "dona setup web --join - -- gunicorn --threads 8 -b '10.0.0.3:{port}' app:app <<<" + invite()
 	w.spare.fails(t, "ip link set eth0 down; "+join, "cannot reach the host on 10.0.0.1")
 	w.spare.sh(t, "ip link set eth0 up; "+join)
 }

@@ -40,7 +40,7 @@ func (p *Plan) preflight(ctx context.Context, r Request) error {
 		return fmt.Errorf("--start %s: copy the application to %s first", r.Start, dir)
 	}
 	if command := strings.Join(s.Command, " "); (r.Invite || r.Join != nil) && (strings.Contains(command, "127.0.0.1") || strings.Contains(command, "localhost")) {
-		p.warnf("the command seems to listen on loopback, which the proxy cannot reach on an added machine; pass another command with --join")
+		p.warnf("the command seems to listen on loopback, which the proxy cannot reach on an added machine; with --join, pass a command that listens on that machine's private address")
 	}
 	if len(r.Command) == 1 && strings.Contains(r.Command[0], " ") {
 		p.warnf("the command is one word with spaces, and no shell splits it; remove the quotes around it")

@@ -45,7 +45,7 @@ dona drains the endpoint and stops the command. It exits 0 if the variant was
 retired, and 6 if it was rolled back. It does not restart the command.
 
 $DONA_RUN_FLAGS has the flags that apply unless the command line sets them.`,
-		Example: `  dona run web --variant v2 --health / --rehearse -- python3 -m http.server {port} &
+		Example: `  dona run web --variant v2 --health / --rehearse -- python3 -m http.server -b 127.0.0.1 {port} &
   dona rollout watch web --variant v2`,
 		Args: serviceAndCommand,
 		RunE: func(cmd *cobra.Command, args []string) error {

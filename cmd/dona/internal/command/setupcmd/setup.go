@@ -47,11 +47,11 @@ With --engine docker, each version is an image, and COMMAND replaces the image's
 
 You can repeat the command, which remembers its settings. Your own settings in /etc/dona
 override them. With another SERVICE and --domain, it adds a site behind the same proxy.`,
-		Example: `  dona setup web --domain example.com --health /up -- gunicorn --threads 8 -b '0.0.0.0:{port}' app:app
+		Example: `  dona setup web --domain example.com --health /up -- gunicorn --threads 8 -b '127.0.0.1:{port}' app:app
   dona setup web --domain example.com --health /up --engine docker
   dona setup web --persist uploads --worker 'queue=python3 manage.py work'
   dona setup web --advertise 10.0.0.1 --invite
-  dona setup web --join INVITATION --start v2
+  dona setup web --join INVITATION --start v2 -- gunicorn --threads 8 -b '10.0.0.2:{port}' app:app
   dona setup blog --domain blog.example.com -- ./serve
   dona setup blog --remove`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -185,11 +185,18 @@ func (o *options) run(ctx context.Context, a *cliapp.App) error {
 	for _, notice := range plan.Notices {
 		a.Note(notice)
 	}
-	r := result{Notices: plan.Notices, Warnings: plan.Warnings}
+	r := result{Notices: plan.Notices}
 	for _, step := range plan.Steps {
 		r.Steps = append(r.Steps, step.Description)
 	}
+	checkPorts := func() {
+		if !o.Remove {
+			plan.WarnAboutOpenPorts()
+		}
+		r.Warnings = plan.Warnings
+	}
 	if o.dryRun {
+		checkPorts()
 		return a.PrintResult(r, r.Steps...)
 	}
 	for _, step := range plan.Steps {
@@ -199,6 +206,7 @@ func (o *options) run(ctx context.Context, a *cliapp.App) error {
 			return cliapp.Failf("SETUP", "%s: %s", step.Description, cliapp.OneLine(err))
 		}
 	}
+	checkPorts() // after the steps, which can start a version
 	if o.Remove {
 		return a.PrintResult(r, fmt.Sprintf(removedText, o.Service))
 	}
