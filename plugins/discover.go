@@ -107,7 +107,9 @@ func (h *Host) runOnce(ctx context.Context, file File, most int) (runner.Outcome
 	}
 	defer release()
 	dir := h.nextDir()
-	return runOnce(ctx, file, most, dir, func(pgid int) { dog.Add(pgid, dir) }, dog.Remove)
+	return runOnce(ctx, file, most, dir, runner.Config{
+		Hidden: h.hiddenFiles(), Exe: h.options.Exe, Started: func(pgid int) { dog.Add(pgid, dir) }, Ended: dog.Remove,
+	})
 }
 
 // RunAlone is the Run of programs without a Host: nobody ends what it runs when they
@@ -117,12 +119,12 @@ func RunAlone(ctx context.Context, file File, most int) (runner.Outcome, error) 
 	if err != nil {
 		return runner.Outcome{}, fmt.Errorf("create directory: %w", err)
 	}
-	return runOnce(ctx, file, most, dir, nil, nil)
+	return runOnce(ctx, file, most, dir, runner.Config{})
 }
 
 // runOnce runs a file in a directory, which is removed afterwards. If the program printed a
-// stack trace, the outcome's LastLine is its error.
-func runOnce(ctx context.Context, file File, most int, dir string, started, ended func(pgid int)) (runner.Outcome, error) {
+// stack trace, the outcome's LastLine is its error. host has the fields that only a Host sets.
+func runOnce(ctx context.Context, file File, most int, dir string, host runner.Config) (runner.Outcome, error) {
 	defer func() { _ = image.Remove(dir) }()
 	private := filepath.Join(dir, "tmp")
 	if err := os.MkdirAll(private, 0o700); err != nil {
@@ -139,7 +141,7 @@ func runOnce(ctx context.Context, file File, most int, dir string, started, ende
 	out, err := runner.Output(ctx, runner.Config{
 		Name: filepath.Base(file.Path), Path: file.Path, Program: program, Args: file.Args,
 		Env: runner.Environment(private, hclog.Info.String(), nil), Dir: private, SocketDir: private,
-		Started: started, Ended: ended, Stderr: stderr.stderr,
+		Hidden: host.Hidden, Exe: host.Exe, Started: host.Started, Ended: host.Ended, Stderr: stderr.stderr,
 	}, most)
 	out.LastLine = stderr.cause()
 	return out, err

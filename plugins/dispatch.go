@@ -14,8 +14,8 @@ import (
 // its built-in plugins; the second one names it.
 const builtinArg = "__dona-plugin"
 
-// Dispatch turns this process into a built-in plugin, the watchdog, or what becomes
-// a restricted plugin, when the host started it as one, and then never returns. Otherwise it only keeps
+// Dispatch turns this process into a built-in plugin, the watchdog, or the process that
+// restricts a program, when the host started it as one, and then never returns. Otherwise it only keeps
 // descriptors that the process inherited from its plugins.
 // It has to be the first statement of main of a program that makes a Host:
 // nothing may be opened, listened on or printed before it.
@@ -24,12 +24,12 @@ func Dispatch(builtins []*plugin.Plugin) {
 		keepInherited()
 		return
 	}
+	if os.Args[1] == restrict.Arg { // it passes its environment on, and a script gets no cookie
+		restrict.Main()
+	}
 	if os.Getenv(wire.CookieKey) != wire.CookieValue {
 		fmt.Fprintf(os.Stderr, "%s is an internal argument that the host uses to start plugins\n", os.Args[1])
 		os.Exit(2)
-	}
-	if os.Args[1] == restrict.Arg {
-		restrict.Main()
 	}
 	if os.Args[1] == watchdog.Arg {
 		watchdog.Main()

@@ -50,6 +50,7 @@ func (h *Host) follow() {
 				s.followUnused()
 			}
 			s.retrySwitch()
+			s.followReadable()
 		}
 		select {
 		case <-tick.C:

@@ -79,6 +79,8 @@ type generation struct {
 	watchdog        *watchdog.Client
 	releaseWatchdog func()
 
+	readable *restrict.Watch // used only by Host.follow; nil if nothing is hidden
+
 	heldBack error // why this version was started instead of the pinned one
 
 	description *description
@@ -136,6 +138,7 @@ func (g *generation) begin(ctx context.Context) error {
 	if g.attached() {
 		connect = g.attach
 	} else {
+		g.readable = g.config.hidden.Watch()
 		var err error
 		if g.program, err = g.file.place(filepath.Join(g.dir, "program")); err != nil {
 			return err
@@ -258,6 +261,8 @@ func (g *generation) clientConfig(tmp string, identity mtls.Client, catch *connC
 				AddressSpace: g.config.AddressSpace,
 				Restrict:     g.restriction(),
 				ReadPaths:    g.config.ReadPaths,
+				Hidden:       g.config.hidden,
+				Exe:          g.exe,
 				Stderr:       g.output.stderr,
 				Stdout:       g.output.stdout,
 				Started:      func(pgid int) { g.watchdog.Add(pgid, g.dir) },
@@ -293,7 +298,7 @@ func (g *generation) restriction() *runner.Restriction {
 	if !g.config.Restricted {
 		return nil
 	}
-	return &runner.Restriction{Exe: g.exe, Files: 4 * wire.MaxConcurrency}
+	return &runner.Restriction{Files: 4 * wire.MaxConcurrency}
 }
 
 // brokerMethod is go-plugin's stream on which a plugin offers services of its own

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/dodona-project/dodona/plugins/restrict"
 	"github.com/dodona-project/dodona/sdk/plugin"
 	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
@@ -33,6 +34,10 @@ type Options struct {
 	// Exe is the program that Dispatch turns into built-ins and the watchdog.
 	// Default: this program, as it is running and not as the file is now.
 	Exe string
+
+	// Hidden are the absolute paths of files and directories that the catalog's plugins and the
+	// commands of exec cannot read, where the kernel can enforce that. Default: none.
+	Hidden []string
 
 	Builtins []*plugin.Plugin
 	Catalog  Catalog             // finds plugins that are not built in; default: there are none
@@ -87,9 +92,11 @@ type PluginConfig struct {
 	OverrideBuiltin bool
 
 	Secrets   map[string]string // by name, for references in writeOnly fields
-	ReadPaths []string          // readable although the plugin is restricted
+	ReadPaths []string          // readable although they are hidden, or the plugin is restricted
 	HostEnv   map[string]string // like Env, but unmasked and with reserved names allowed
 	Masked    []string          // further values to mask
+
+	hidden restrict.Hidden // set by processConfig
 }
 
 // Backoff bounds the wait before a restart. The wait is drawn between Min and a

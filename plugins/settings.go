@@ -72,6 +72,7 @@ func (s *supervisor) processConfig() PluginConfig {
 	network := runner.NetworkEnvironment(c.Env)
 	c.HostEnv = env
 	c.ReadPaths = slices.Concat(c.ReadPaths, filepath.SplitList(network["SSL_CERT_FILE"]), filepath.SplitList(network["SSL_CERT_DIR"]))
+	s.hide(&c)
 	if dir, ok := s.host.options.Catalog.(interface{ Path() string }); ok && s.origin == SourceBuiltin && s.id.Name == "exec" {
 		env[CommandDirEnv] = dir.Path()
 		c.ReadPaths = append(c.ReadPaths, dir.Path())

@@ -27,6 +27,7 @@ import (
 
 // Config is a checked configuration.
 type Config struct {
+	File            string // that it was loaded from; empty = none
 	Dev             bool
 	DataDir         string
 	GRPCListen      string
@@ -127,7 +128,7 @@ type Plugin struct {
 
 	EnvFrom   map[string]Secret // the entries of env that are references
 	Secrets   map[string]Secret // for references in writeOnly fields
-	ReadPaths []string          // readable in restricted mode
+	ReadPaths []string          // readable in restricted mode, and among the host's own files
 	Servers   []PluginServer    // of the built-in HTTP analysis providers
 }
 

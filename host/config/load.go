@@ -97,7 +97,7 @@ func (l *loader) environ(environ []string) {
 }
 
 func (l *loader) file(name string) {
-	l.name = name
+	l.name, l.config.File = name, name
 	data, err := strict.Load(name)
 	if err != nil {
 		l.add(name, "", "%s", err)

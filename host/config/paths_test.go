@@ -45,7 +45,11 @@ func TestEquivalentSpellings(t *testing.T) {
 		"plugins.probe: {a: &a {required: On, env: }, b: *a}":                      "plugins.probe: {a: {required: true}, b: {required: true}}",
 	} {
 		got, problems := load(t, text, nil, nil)
-		if want, _ := load(t, plain, nil, nil); problems != nil || !reflect.DeepEqual(got, want) {
+		want, _ := load(t, plain, nil, nil)
+		if problems == nil {
+			want.File = got.File
+		}
+		if problems != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%q: %+v, %v", text, got, problems)
 		}
 	}

@@ -75,11 +75,11 @@ func (r Rules) landlock() error {
 	if abi >= 6 { // it signals what it has started and nobody else
 		attr.Scoped = unix.LANDLOCK_SCOPE_SIGNAL | unix.LANDLOCK_SCOPE_ABSTRACT_UNIX_SOCKET
 	}
-	fd, _, errno := unix.Syscall(unix.SYS_LANDLOCK_CREATE_RULESET, uintptr(unsafe.Pointer(&attr)), sizeOf(abi), 0)
-	if errno != 0 {
-		return fmt.Errorf("create a Landlock ruleset: %w", errno)
+	fd, err := newRuleset(attr)
+	if err != nil {
+		return err
 	}
-	defer func() { _ = unix.Close(int(fd)) }()
+	defer func() { _ = unix.Close(fd) }()
 	for _, g := range []struct {
 		paths  []string
 		access uint64
@@ -89,12 +89,25 @@ func (r Rules) landlock() error {
 		{r.Read, read, false}, {systemRun, run, false}, {systemRead, read, false}, {systemDevices, device, false},
 	} {
 		for _, path := range g.paths {
-			if err := allow(int(fd), path, g.access&known); err != nil && g.must {
+			if err := allow(fd, path, g.access&known); err != nil && g.must {
 				return fmt.Errorf("add a Landlock rule for %s: %w", path, err)
 			}
 		}
 	}
-	if _, _, errno := unix.Syscall(unix.SYS_LANDLOCK_RESTRICT_SELF, fd, 0, 0); errno != 0 {
+	return restrictSelf(fd)
+}
+
+func newRuleset(attr unix.LandlockRulesetAttr) (int, error) {
+	size := sizeOf(LandlockVersion())
+	fd, _, errno := unix.Syscall(unix.SYS_LANDLOCK_CREATE_RULESET, uintptr(unsafe.Pointer(&attr)), size, 0)
+	if errno != 0 {
+		return 0, fmt.Errorf("create a Landlock ruleset: %w", errno)
+	}
+	return int(fd), nil
+}
+
+func restrictSelf(ruleset int) error {
+	if _, _, errno := unix.Syscall(unix.SYS_LANDLOCK_RESTRICT_SELF, uintptr(ruleset), 0, 0); errno != 0 {
 		return fmt.Errorf("apply the Landlock ruleset: %w", errno)
 	}
 	return nil
@@ -123,6 +136,10 @@ func allow(ruleset int, path string, access uint64) error {
 	if err := unix.Fstat(fd, &st); err != nil {
 		return err
 	}
+	return addRule(ruleset, fd, &st, access)
+}
+
+func addRule(ruleset, fd int, st *unix.Stat_t, access uint64) error {
 	if st.Mode&unix.S_IFMT != unix.S_IFDIR {
 		access &= ofFile
 	}

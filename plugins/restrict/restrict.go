@@ -1,6 +1,7 @@
-// Package restrict starts a program with no new privileges, a lower priority, resource limits
-// and, where the kernel has Landlock, minimal file system access. Restrictions must be applied
-// between fork and exec, so package runner starts the host's own executable with [Arg].
+// Package restrict starts a program that cannot read the host's keys and data, where the kernel has
+// Landlock. In restricted mode, the program also gets no new privileges, a lower priority, resource
+// limits and minimal file system access. Restrictions must be applied between fork and exec, so
+// package runner and the exec built-ins start the host's own executable with [Arg].
 // plugins.Dispatch then calls [Main], which restricts itself and executes the program.
 //
 // This contains faulty or compromised programs. It does not restrict network access, or
@@ -28,9 +29,15 @@ const Nice = 10
 
 // Rules are what a program may do, and how it is started.
 type Rules struct {
-	Parent       int      `json:"parent"`                  // process id of the host: without it the program is not started
-	Path         string   `json:"path"`                    // to execute
-	Image        int      `json:"image,omitempty"`         // descriptor that Path leads to in the host, 0 = none; here it is ImageFD
+	Parent int    `json:"parent"`           // process id of the host: without it the program is not started; 0 = any
+	Path   string `json:"path"`             // to execute
+	Image  int    `json:"image,omitempty"`  // descriptor that Path leads to in the host, 0 = none; here it is ImageFD
+	Report int    `json:"report,omitempty"` // descriptor that gets the error in place of stderr; Start sets it
+	Hidden Hidden `json:"hidden"`
+
+	// Restricted selects restricted mode, which the other fields configure.
+	Restricted bool `json:"restricted,omitempty"`
+
 	Write        []string `json:"write,omitempty"`         // folders in which everything is allowed but to run what is there
 	Run          []string `json:"run,omitempty"`           // folders in which files are read and run
 	Read         []string `json:"read,omitempty"`          // readable files and directories; missing ones are skipped
@@ -53,7 +60,15 @@ func (r Rules) Args(argv []string) []string {
 
 // Main is the process: it never returns.
 func Main() {
-	err := become(os.Args[2:], os.Environ())
+	var r Rules
+	err := r.parse(os.Args[2:])
+	if err == nil {
+		err = r.become(os.Args[3:], os.Environ())
+	}
+	if r.Report != 0 {
+		_, _ = syscall.Write(r.Report, []byte(reportText(err))) // the exit code remains
+		os.Exit(Refused)
+	}
 	fmt.Fprintf(os.Stderr, "cannot apply plugin restrictions: %v\n", err)
 	for _, passing := range []error{syscall.ENOMEM, syscall.EAGAIN, syscall.ETXTBSY} {
 		if errors.Is(err, passing) {
@@ -63,13 +78,12 @@ func Main() {
 	os.Exit(Refused)
 }
 
-func become(args, env []string) error {
-	var r Rules
+func (r *Rules) parse(args []string) error {
 	if len(args) < 2 {
 		return fmt.Errorf("%s is an internal argument of the host", Arg)
 	}
-	if err := json.Unmarshal([]byte(args[0]), &r); err != nil {
+	if err := json.Unmarshal([]byte(args[0]), r); err != nil {
 		return fmt.Errorf("the rules are not JSON: %w", err)
 	}
-	return r.become(args[1:], env)
+	return nil
 }

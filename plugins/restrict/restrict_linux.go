@@ -19,31 +19,40 @@ const (
 
 // become lays the rules on this thread, and executes the program from it: the others
 // end there.
-func (r Rules) become(argv, env []string) error {
+func (r *Rules) become(argv, env []string) error {
 	runtime.LockOSThread()
-	if r.Image != 0 {
+	if r.Report != 0 { // it must be closed by the exec, and leave its number to the image
+		moved, err := unix.FcntlInt(uintptr(r.Report), unix.F_DUPFD_CLOEXEC, r.Image+1)
+		if err != nil {
+			return fmt.Errorf("move the report's descriptor: %w", err)
+		}
+		_ = unix.Close(r.Report)
+		r.Report = moved
+	}
+	if err := r.Hidden.enforce(); err != nil {
+		return err
+	}
+	if r.Image != 0 && r.Image != ImageFD {
 		// The path of the image leads to the descriptor that it has in the host.
 		if err := unix.Dup3(ImageFD, r.Image, unix.O_CLOEXEC); err != nil {
 			return fmt.Errorf("inherit the executable image: %w", err)
 		}
 		_ = unix.Close(ImageFD)
 	}
-	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
-		return fmt.Errorf("set no_new_privs: %w", err)
+	if r.Restricted {
+		if err := r.restrict(); err != nil {
+			return err
+		}
 	}
-	if err := r.limit(); err != nil {
-		return err
-	}
-	if err := r.landlock(); err != nil {
-		return err
-	}
-	// The kernel forgets the death signal when another thread than the first
-	// executes. A host that has died by now would not send it any more.
-	if err := unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0); err != nil {
-		return fmt.Errorf("set the parent-death signal: %w", err)
-	}
-	if os.Getppid() != r.Parent {
-		return errors.New("the host has exited")
+	if r.Parent != 0 {
+		// The kernel forgets the death signal when another thread than the first
+		// executes. A host that has died by now would not send it any more.
+		if err := unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0); err != nil {
+			return fmt.Errorf("set the parent-death signal: %w", err)
+		}
+		if os.Getppid() != r.Parent {
+			return errors.New("the host has exited")
+		}
 	}
 	err := syscall.Exec(r.Path, argv, env)
 	for range busyTries { // see package image
@@ -53,7 +62,17 @@ func (r Rules) become(argv, env []string) error {
 		time.Sleep(busyWait)
 		err = syscall.Exec(r.Path, argv, env)
 	}
-	return fmt.Errorf("run %s: %w", r.Path, err)
+	return &execError{r.Path, err}
+}
+
+func (r Rules) restrict() error {
+	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
+		return fmt.Errorf("set no_new_privs: %w", err)
+	}
+	if err := r.limit(); err != nil {
+		return err
+	}
+	return r.landlock()
 }
 
 func (r Rules) limit() error {

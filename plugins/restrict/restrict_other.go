@@ -20,7 +20,7 @@ func (r Rules) become(argv, env []string) error {
 		return fmt.Errorf("the host has exited")
 	}
 	if err := syscall.Exec(r.Path, argv, env); err != nil {
-		return fmt.Errorf("run %s: %w", r.Path, err)
+		return &execError{r.Path, err}
 	}
 	return nil
 }

@@ -58,6 +58,10 @@ type Config struct {
 	Restrict *Restriction
 	// ReadPaths are further files and directories that a restricted program may read.
 	ReadPaths []string
+	// Hidden is what the program cannot read, whether or not it is restricted.
+	Hidden restrict.Hidden
+	// Exe is this program, which applies Restrict and Hidden before it becomes the plugin.
+	Exe string
 
 	// Stderr is called with every line of stderr, Stdout with lines of stdout
 	// that are not the handshake: without their ends, at most MaxLineLen bytes
@@ -87,7 +91,6 @@ type Program struct {
 // A Restriction says how a program is started with less than this user may do; see
 // package restrict.
 type Restriction struct {
-	Exe   string // this program, which restricts itself before it becomes the plugin
 	Files uint64 // most open descriptors
 }
 
@@ -96,6 +99,7 @@ type Restriction struct {
 type Process struct {
 	config Config
 	cmd    *exec.Cmd
+	hiding *restrict.Rules // nil if the program is restricted, or nothing is hidden from it
 
 	stdoutR, stdoutW    *os.File
 	stderrR, stderrW    *os.File
@@ -146,7 +150,7 @@ func New(config Config, extraEnv []string) *Process {
 	return p
 }
 
-// Start starts the process. ctx is not used: starting is one system call. The
+// Start starts the process. ctx is not used: starting takes milliseconds. The
 // error is a *StartError when it is the system that refused.
 func (p *Process) Start(context.Context) error {
 	if err := p.pipes(); err != nil {
@@ -157,7 +161,7 @@ func (p *Process) Start(context.Context) error {
 	p.cmd.ExtraFiles = []*os.File{p.lifelineR} // descriptor 3
 	p.cmd.Env = append(p.cmd.Env, wire.LifelineEnv+"=3")
 	p.cmd.SysProcAttr = childproc.Attributes()
-	if p.config.Restrict != nil {
+	if p.config.Restrict != nil || p.config.Hidden.Enforced() {
 		p.restrict()
 	}
 
@@ -174,8 +178,8 @@ func (p *Process) Start(context.Context) error {
 func (p *Process) restrict() {
 	program := p.config.Program
 	rules := restrict.Rules{
-		Parent: os.Getpid(), Path: p.cmd.Path, Files: p.config.Restrict.Files, AddressSpace: p.config.AddressSpace,
-		Read: p.config.ReadPaths,
+		Parent: os.Getpid(), Path: p.cmd.Path, AddressSpace: p.config.AddressSpace, Read: p.config.ReadPaths,
+		Hidden: p.config.Hidden.Allowing(p.config.Dir, p.config.SocketDir, program.Folder), // they can be in the data directory
 	}
 	for _, dir := range []string{p.config.Dir, p.config.SocketDir} {
 		if dir != "" {
@@ -189,7 +193,12 @@ func (p *Process) restrict() {
 		rules.Image = int(program.Image.Fd())
 		p.cmd.ExtraFiles = append(p.cmd.ExtraFiles, program.Image) // restrict.ImageFD
 	}
-	p.cmd.Path, p.cmd.Args = p.config.Restrict.Exe, rules.Args(p.cmd.Args)
+	if p.config.Restrict == nil {
+		p.hiding = &rules
+		return
+	}
+	rules.Restricted, rules.Files = true, p.config.Restrict.Files
+	p.cmd.Path, p.cmd.Args = p.config.Exe, rules.Args(p.cmd.Args)
 }
 
 func (p *Process) pipes() (err error) {
@@ -264,16 +273,23 @@ func (p *Process) live(started chan<- error) {
 // was being started when it was made has not got to its own program: nobody else
 // writes to it, so that it is a matter of milliseconds.
 func (p *Process) execute() error {
-	err := p.cmd.Start()
+	err := p.startCommand()
 	for end := time.Now().Add(busyGrace); p.config.Program.Path != "" && errors.Is(err, syscall.ETXTBSY) && time.Now().Before(end); {
 		time.Sleep(busyWait)
 		p.cmd = &exec.Cmd{
 			Path: p.cmd.Path, Args: p.cmd.Args, Env: p.cmd.Env, Dir: p.cmd.Dir,
 			Stdout: p.cmd.Stdout, Stderr: p.cmd.Stderr, ExtraFiles: p.cmd.ExtraFiles, SysProcAttr: p.cmd.SysProcAttr,
 		}
-		err = p.cmd.Start()
+		err = p.startCommand()
 	}
 	return err
+}
+
+func (p *Process) startCommand() error {
+	if p.hiding != nil {
+		return p.hiding.Start(p.cmd, p.config.Exe)
+	}
+	return p.cmd.Start()
 }
 
 // sweep ends what the process left behind.

@@ -23,6 +23,7 @@ import (
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/external"
 	"github.com/dodona-project/dodona/plugins/image"
+	"github.com/dodona-project/dodona/plugins/restrict"
 	"github.com/dodona-project/dodona/plugins/runner"
 	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
@@ -282,6 +283,19 @@ func (c Command) writeFiles(dir string, env map[string]string) error {
 	return nil
 }
 
+// start hides the host's keys and data from the command, if the host has named them.
+func start(cmd *exec.Cmd) error {
+	text := os.Getenv(plugins.HiddenEnv)
+	if text == "" {
+		return cmd.Start()
+	}
+	var hidden restrict.Hidden
+	if err := json.Unmarshal([]byte(text), &hidden); err != nil {
+		return fmt.Errorf("%s: %w", plugins.HiddenEnv, err)
+	}
+	return restrict.Rules{Hidden: hidden.Allowing(cmd.Dir)}.Start(cmd, "/proc/self/exe")
+}
+
 func (c Command) execute(ctx context.Context, cmd *exec.Cmd, out *output) (Result, error) {
 	if ctx.Err() != nil {
 		return Result{}, c.timeout(ctx)
@@ -298,7 +312,7 @@ func (c Command) execute(ctx context.Context, cmd *exec.Cmd, out *output) (Resul
 	defer stderr.close()
 	cmd.Stdout, cmd.Stderr = stdout.w, stderr.w
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	if err := cmd.Start(); err != nil {
+	if err := start(cmd); err != nil {
 		return Result{}, fmt.Errorf("cannot start command %s or its interpreter: %w", c.Name, err)
 	}
 	signal := func(s syscall.Signal) (delivered bool) { return childproc.SignalGroup(cmd.Process.Pid, s) }

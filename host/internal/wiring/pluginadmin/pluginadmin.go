@@ -29,6 +29,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/external"
+	"github.com/dodona-project/dodona/plugins/restrict"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
@@ -74,11 +75,19 @@ func New(o Options) (*Manager, error) {
 	if err != nil {
 		return nil, err
 	}
+	hidden, err := hiddenPaths(c)
+	if err != nil {
+		return nil, err
+	}
+	if !c.Dev && restrict.LandlockVersion() == 0 {
+		o.Logger.Info("Landlock is unavailable, so plugins and scripts can read the host's keys and data")
+	}
 	supervisor := plugins.Options{
 		Logger: o.Logger.Named("plugins"), HostVersion: o.Version, Builtins: builtin.All(), Registerer: o.Registerer,
 		Backoff: plugins.Backoff{Min: c.PluginBackoff.Min, Max: c.PluginBackoff.Max},
 		Plugins: settings, Attached: map[plugins.ID]string{}, RunDir: c.PluginRunDir, OnEvent: m.auditEvent,
 		InUse: m.inUse, StateFile: filepath.Join(c.DataDir, "plugins.accepted"), IdleTimeout: c.PluginIdleTimeout,
+		Hidden: hidden,
 	}
 	for text, socket := range c.Attach {
 		kind, name, _ := strings.Cut(text, "/")
