@@ -95,7 +95,7 @@ func (s *ControlPlane) WatchConfig(req *donav1.WatchConfigRequest, stream donav1
 	origin := originOf(ctx, req.CallerRegion)
 	sub, err := s.Feeds.Subscribe(req.Service, snapshot.Watcher{
 		Client: client, LastVersion: req.LastVersion, LastChecksum: req.LastChecksum, AcceptDelta: req.AcceptDelta,
-		View: service.CallerView(origin.Region, origin.IP), Suffix: service.CallerSuffix(origin.Region, origin.IP),
+		View: flagView(ctx, req, service.CallerView(origin.Region, origin.IP)), Suffix: service.CallerSuffix(origin.Region, origin.IP),
 	})
 	if err != nil {
 		return err
