@@ -59,7 +59,7 @@ func (s *site) startLightFleet(from, to int) (*lightFleet, error) {
 
 func (c *lightClient) watch(ctx context.Context) {
 	for ; ctx.Err() == nil; time.Sleep(rand.N(500 * time.Millisecond)) {
-		stream, err := c.api.WatchConfig(ctx, &donav1.WatchConfigRequest{Service: c.service, ClientId: c.id, CallerService: c.service, AcceptDelta: true})
+		stream, err := c.api.WatchConfig(ctx, &donav1.WatchConfigRequest{Service: c.service, ClientId: c.id, CallerService: c.service, CallerRegion: fleetRegion, AcceptDelta: true})
 		if err != nil {
 			continue
 		}

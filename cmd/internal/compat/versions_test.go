@@ -43,6 +43,9 @@ var requiredActions = strings.NewReplacer(
 	// "Expect a rollback if that happens before the promotion." The guide's one user now begins to fail after it.
 	`in ("everyone", self.headers["User"])`, `in ("everyone", os.path.exists("promoted") and self.headers["User"])`,
 	`dona status web   # repeat until it shows "fails on v3"`, "touch promoted\n"+`dona status web   # repeat until it shows "fails on v3"`,
+	// "Define every region before the first boundary."
+	"\ndona region set eu-west --boundary eu --network 127.1.0.0/16 ||",
+	"\ndona region set eu-central\ndona region set us-east\ndona region set eu-west --boundary eu --network 127.1.0.0/16 ||",
 )
 
 // page returns a page of the version's manual.

@@ -102,7 +102,7 @@ proxy:
   # The addresses or CIDR ranges of your ingress controller, whose X-Forwarded-* headers are
   # believed. Without them, all visitors behind one ingress pod have the same address.
   trustedProxies: []
-  # To keep its calls inside a boundary, add its region to args, such as --region=eu-west.
+  # Once a boundary exists, the proxy needs its region in args, such as --region=eu-west.
   # docs/guides/residency.md shows how to take the region from the node's label.
   # The service name in its identity, for sharing rules.
   caller: dona-proxy
