@@ -25,7 +25,8 @@ type explainFlags struct {
 	attrs   []string
 	regions []string
 
-	callerRegion string
+	callerRegion  string
+	callerService string
 }
 
 func explainCommand(a *cliapp.App) *cobra.Command {
@@ -35,7 +36,8 @@ func explainCommand(a *cliapp.App) *cobra.Command {
 		Short: "Show how a request would be routed, stage by stage",
 		Example: `  dona explain checkout --unit user-42 --attr country=CH --attr age:int=30 --region eu-west
   dona explain checkout --attr groups=beta --attr groups=staff --attr 'org:json={"plan": "pro"}'
-  dona explain checkout --caller-region eu-west`,
+  dona explain checkout --caller-region eu-west
+  dona explain checkout --caller-service shop`,
 		Long: `The command runs the SDK's routing code locally on the current snapshot. Nothing is
 counted or reported. Value flags follow the decision; --flag shows one flag only. To test
 a scheduled rule, pass --attr @now=2026-06-01.
@@ -49,11 +51,21 @@ the host makes the decision.`,
 					return cliapp.Usagef("--caller-region %v", err)
 				}
 			}
+			if cmd.Flags().Changed("caller-service") {
+				if err := limits.Service(f.callerService); err != nil {
+					return cliapp.Usagef("--caller-service %v", err)
+				}
+			}
 			request, forCaller, err := f.requests(args[0])
 			if err != nil {
 				return err
 			}
-			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error { return explain(a, c, args[0], f.flag, f.zone, request, forCaller) })
+			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
+				if f.callerService != "" {
+					return explainForService(a, c, forCaller, f.callerService, f.flag)
+				}
+				return explain(a, c, args[0], f.flag, f.zone, request, forCaller)
+			})
 		},
 	}
 	fl := cmd.Flags()
@@ -63,10 +75,11 @@ the host makes the decision.`,
 	fl.StringSliceVar(&f.regions, "region", nil, "regions allowed to serve this request; repeatable")
 	fl.StringVar(&f.zone, "zone", "", "zone of the caller, to show that zone's plan")
 	fl.StringVar(&f.callerRegion, "caller-region", "", "region of the caller, to apply that region's boundary; cannot be combined with --zone")
+	fl.StringVar(&f.callerService, "caller-service", "", "show only the value flags, as this service receives them, and why it does not receive one")
 	return cmd
 }
 
-// requests returns the request to explain and, with --caller-region, the same for the host.
+// requests returns the request to explain and, with --caller-region or --caller-service, the same for the host.
 func (f *explainFlags) requests(service string) (request decide.Request, forCaller *donav1.ExplainRequest, err error) {
 	request = decide.Request{Unit: f.unit, Regions: f.regions}
 	if err := limits.OptionalName(f.zone); err != nil {
@@ -92,7 +105,7 @@ func (f *explainFlags) requests(service string) (request decide.Request, forCall
 		attributes[name] = value
 		request.Attributes = append(request.Attributes, decide.Any(name, value))
 	}
-	if f.callerRegion != "" {
+	if f.callerRegion != "" || f.callerService != "" {
 		forCaller, err = f.callerRequest(service, attributes)
 	}
 	return request, forCaller, err
