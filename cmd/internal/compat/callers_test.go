@@ -45,6 +45,7 @@ func (r *regional) setRegions() {
 	r.t.Helper()
 	r.dona("region set", inside, "--boundary", "swiss")
 	r.dona("region set", outside)
+	r.dona("policy set pay --strategy least-connections") // so that only the boundary keeps calls in a region
 }
 
 // serve registers a variant of pay in both regions.

@@ -28,6 +28,7 @@ func TestStockXDSClient(t *testing.T) {
 	for _, region := range regions {
 		servers[region] = s.serveGRPC("v1", region)
 	}
+	s.spreadCalls("web")
 	program := s.Checkout(".cache/systest/xds-client-boundaries")
 	build := exec.Command("go", "build", "-C", "../cli/testdata/xds", "-buildvcs=false", "-ldflags=-s -w", "-o", program, ".")
 	if out, err := build.CombinedOutput(); err != nil {
