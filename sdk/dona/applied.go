@@ -34,7 +34,7 @@ func (s *Service) apply(program *decide.Program) {
 	s.calls.Returns.Update(program)
 	s.outliers.retain(program)
 	st := &state{program: program}
-	s.routeBy(st)
+	s.routeBy(s.held.snapshot.Config(), st)
 
 	s.confirmed.mu.Lock()
 	defer s.confirmed.mu.Unlock()

@@ -41,13 +41,15 @@ func (r *recentCalls) failures() int { return bits.OnesCount32(r.failed) }
 func (r *recentCalls) rate() float64 { return float64(r.failures()) / float64(max(r.count, 1)) }
 
 // useStale routes by the held snapshot, marked as stale. Only the watch calls it.
-func (s *Service) useStale() { s.routeBy(&state{program: s.held.program, stale: true}) }
+func (s *Service) useStale() {
+	s.routeBy(s.held.snapshot.Config(), &state{program: s.held.program, stale: true})
+}
 
-// routeBy makes a state of the held snapshot current, with a guard if it has a canary.
-func (s *Service) routeBy(normal *state) {
-	config := s.held.snapshot.Config()
+// routeBy makes a state of a snapshot current, with a guard if it has a canary.
+func (s *Service) routeBy(config *donav1.ConfigSnapshot, normal *state) {
 	normal.silent, normal.monitoring = silentIDs(config), monitoringOf(config.Weights)
 	s.ingress.Store(newIngressSettings(config, normal.program))
+	s.calls.Restricted.Store(len(config.GetResidency().GetAllowedRegions()) > 0)
 	s.followWatch(config.RouteWatch)
 	s.followInspect(config)
 	s.calls.Routes.Update(config.Weights)

@@ -29,7 +29,8 @@ type Client struct {
 	reporter *report.Reporter
 	reported int // the host that failed the report under way, or hosts.None; owned by the reporter
 
-	success atomic.Pointer[hostSuccess] // nil unless a watch may be waiting for it
+	success   atomic.Pointer[hostSuccess] // nil unless a watch may be waiting for it
+	responded atomic.Bool                 // a host with a store has responded since Dial
 
 	ctx    context.Context // ends when Close begins
 	cancel context.CancelFunc
@@ -48,6 +49,7 @@ type host struct {
 	address string
 	conn    *link.Pool
 	release func() error
+	missed  atomic.Bool // a starting watch has given up on it
 
 	mu       sync.Mutex
 	trusted  context.Context // see stay; nil = made when it is asked for
@@ -117,7 +119,7 @@ func (c *Client) Service(serviceName string) *Service {
 	if s != nil {
 		return s
 	}
-	s = &Service{client: c, name: serviceName, ready: make(chan struct{}), fresh: make(chan struct{}), save: make(chan struct{}, 1)}
+	s = &Service{client: c, name: serviceName, ready: make(chan struct{}), save: make(chan struct{}, 1)}
 	s.signer = sticky.NewSigner(serviceName)
 	s.changed.Store(&watchStatus{})
 	s.calls.Service, s.calls.Grace, s.calls.Publish = serviceName, c.opts.streamGrace, c.reporter.Open

@@ -91,6 +91,7 @@ func (c *Client) note(h *host, err error) {
 	switch {
 	case err == nil:
 		c.health.Worked(h.place)
+		c.responded.Store(true)
 		c.announceSuccess(h)
 	case hostFailure(err):
 		c.health.Failed(h.place, time.Now())

@@ -7,30 +7,23 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/internal/backoff"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/dona/internal/cache"
 )
 
-const (
-	// hostFirst is how long a starting client waits for a silent host before it uses the default
-	// cache. It is below firstSnapshot, so that the first request is still served.
-	hostFirst = time.Second
-	// rotationCheck is how often the default cache looks for a CA rotation, if nothing is saved.
-	rotationCheck = time.Minute
-)
+// rotationCheck is how often the default cache looks for a CA rotation, if nothing is saved.
+const rotationCheck = time.Minute
 
 // diskCache is the directory that the application has set, or else the default one, or neither.
 type diskCache struct {
-	written *cache.Dir
+	written string
 	private *cache.Private
+	region  string
 }
 
 // newDiskCache selects the cache. The default requires an identity, because only its CA tells a
@@ -38,7 +31,7 @@ type diskCache struct {
 func newDiskCache(o *options, addresses []string) diskCache {
 	switch {
 	case o.cacheDir != "":
-		return diskCache{written: &cache.Dir{Path: o.cacheDir}}
+		return diskCache{written: o.cacheDir, region: o.callerRegion}
 	case o.noCache, o.identity == nil:
 		return diskCache{}
 	}
@@ -46,7 +39,7 @@ func newDiskCache(o *options, addresses []string) diskCache {
 	if err != nil {
 		o.log.Info("no disk cache; a restart will require a host", "error", err)
 	}
-	return diskCache{private: private}
+	return diskCache{private: private, region: o.callerRegion}
 }
 
 func openDefaultCache(o *options, addresses []string) (*cache.Private, error) {
@@ -105,67 +98,27 @@ func ownID(source identity.Source) (spiffeid.ID, error) {
 	return svid.ID, nil
 }
 
-func (d diskCache) enabled() bool { return d.written != nil || d.isDefault() }
+func (d diskCache) enabled() bool { return d.written != "" || d.isDefault() }
 
 func (d diskCache) isDefault() bool { return d.private != nil }
 
-// dir returns nil if nothing can be loaded or saved.
+// dir returns a value that the caller may change, or nil if nothing can be loaded or saved.
 func (d diskCache) dir() *cache.Dir {
 	if d.isDefault() {
-		return d.private.Dir()
+		dir := d.private.Dir()
+		if dir != nil {
+			dir.Region = d.region
+		}
+		return dir
 	}
-	return d.written
+	if d.written == "" {
+		return nil
+	}
+	return &cache.Dir{Path: d.written, Region: d.region}
 }
 
 func (d diskCache) followRotation(ctx context.Context) {
 	for backoff.Sleep(ctx, rotationCheck) == nil {
 		d.private.Dir()
-	}
-}
-
-// diskStart loads from the disk cache at most once. A directory that the application has set is
-// loaded immediately. The default one may be weeks old, so it is loaded only if no host responds.
-type diskStart struct {
-	sync.Mutex        // held while load runs, which may be beside the watch
-	load       func() // nil once it has run or been canceled
-}
-
-// begin must be called by one of the client's goroutines.
-func (d *diskStart) begin(c *Client, load func()) {
-	d.load = load
-	if !c.cache.isDefault() {
-		d.run()
-		return
-	}
-	c.work.Go(func() {
-		if backoff.Sleep(c.ctx, hostFirst) == nil {
-			d.run()
-		}
-	})
-}
-
-func (d *diskStart) run() {
-	d.Lock()
-	defer d.Unlock()
-	if d.load != nil {
-		d.load()
-	}
-	d.load = nil
-}
-
-// cancel is called when a host has responded. It waits for a load that has begun.
-func (d *diskStart) cancel() {
-	d.Lock()
-	defer d.Unlock()
-	d.load = nil
-}
-
-// hostFailed is called with the error that has ended a watch on h.
-func (d *diskStart) hostFailed(c *Client, h *host, err error) {
-	switch {
-	case status.Code(err) == codes.PermissionDenied: // the cache must not restore access
-		d.cancel()
-	case !c.another(h):
-		d.run()
 	}
 }

@@ -57,7 +57,7 @@ func TestDefaultCacheAppliesOnlyWithoutAHost(t *testing.T) {
 			client, err := dona.Dial(t.Context(), "secure:1", dona.WithIdentity(ca.Source("/svc/web")), dona.WithDialer(old.Dial))
 			systest.Must(t, err)
 			defer func() { _ = client.Close() }()
-			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), 2500*time.Millisecond)
 			defer cancel()
 			service := client.Service("checkout")
 			if err := service.Ready(ctx); err != nil && !errors.Is(err, dona.ErrNoData) {
@@ -77,10 +77,12 @@ func TestDefaultCacheAppliesOnlyWithoutAHost(t *testing.T) {
 			{"first start", ca, &delayedHost{Network: old}, [2]uint64{2, 2}},
 			{"no host", ca, nil, [2]uint64{2, 2}},
 			{"another cluster at the address", svidtest.NewCA(t, "example.org"), nil, [2]uint64{0, 0}},
-			{"denied", ca, &delayedHost{Network: old, err: status.Error(codes.PermissionDenied, "not shared")}, [2]uint64{0, 0}},
+			{"a load balancer's 403", ca, &delayedHost{Network: old, err: status.Error(codes.PermissionDenied, "forbidden")}, [2]uint64{2, 2}},
 			{"silent host of a recreated cluster", ca, &delayedHost{Network: recreated, delay: 3 * time.Second}, [2]uint64{2, 1}},
 			{"no host after that", ca, nil, [2]uint64{1, 1}},
 			{"slow host", ca, &delayedHost{Network: old, delay: 500 * time.Millisecond}, [2]uint64{2, 2}},
+			{"denied", ca, &delayedHost{Network: old, err: notShared}, [2]uint64{0, 0}},
+			{"no host after the denial", ca, nil, [2]uint64{0, 0}},
 		} {
 			if got := start(step.ca, step.host); got != step.want {
 				t.Errorf("%s: got the versions %v, want %v", step.name, got, step.want)

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	firstSnapshot = 2 * time.Second // how long the first request to a service waits for a snapshot
+	firstSnapshot = hostFirst + 500*time.Millisecond // how long the first request to a service waits for a snapshot
 	maxAttempts   = 3
 	maxRefused    = 16 // refused connections that do not count toward maxAttempts
 )
@@ -27,7 +27,7 @@ var (
 	// ErrUploadStalled, wrapped in a *RequestError, means that the request body stopped arriving.
 	ErrUploadStalled = flight.ErrUploadStalled
 	// ErrVariantWithdrawn ends a stream that was closed because of WithStreamGrace, or
-	// because its endpoint is no longer inside the caller's boundary.
+	// because a boundary, a sharing rule or a revocation now excludes its endpoint.
 	ErrVariantWithdrawn = flight.ErrWithdrawn
 )
 
@@ -161,20 +161,15 @@ func (h *hop) nextAttempt(failed *attempt) (a *attempt, err error) {
 	}
 	ctx, isLast := a.req.Context(), h.attempts == maxAttempts-1
 	a.pick, err = h.service.failover(ctx, h.request, failed.pick.Decision, isLast)
-	if err != nil && h.service.awaitGrace(ctx) {
-		a.pick, err = h.service.failover(ctx, h.request, failed.pick.Decision, isLast)
-	}
 	return a, err
 }
 
 // pick decides into an empty Pick, and waits briefly for the first snapshot of a service.
 func (h *hop) pick(ctx context.Context, pick *Pick) error {
-	switch err := h.service.pickInto(ctx, &h.request, pick, h.visit); {
-	case errors.Is(err, ErrNoData):
-		if err := h.awaitSnapshot(ctx); err != nil {
-			return err
-		}
-	case err == nil, !h.service.awaitGrace(ctx):
+	if err := h.service.pickInto(ctx, &h.request, pick, h.visit); !errors.Is(err, ErrNoData) {
+		return err
+	}
+	if err := h.awaitSnapshot(ctx); err != nil {
 		return err
 	}
 	*pick = Pick{}
@@ -182,6 +177,10 @@ func (h *hop) pick(ctx context.Context, pick *Pick) error {
 }
 
 func (h *hop) awaitSnapshot(ctx context.Context) error {
+	if h.service.denial.Load() != nil {
+		h.service.client.reporter.Unroutable(h.service.name)
+		return h.service.noData()
+	}
 	ctx, cancel := context.WithTimeout(ctx, firstSnapshot)
 	defer cancel()
 	err := h.service.Ready(ctx)

@@ -31,7 +31,7 @@ type attempt struct {
 
 	purpose      purpose.Purpose
 	ctx          attemptContext          // used if the request's context is a CancelNotifier
-	cancel       context.CancelCauseFunc // used otherwise, if the attempt can be aborted
+	cancel       context.CancelCauseFunc // used otherwise, unless closesToAbort is set
 	upload       *upload                 // nil without a body, or with one in memory
 	grpcDeadline time.Time
 	connecting   atomic.Bool
@@ -85,14 +85,14 @@ func (a *attempt) send(base http.RoundTripper, body io.ReadCloser) (resp *http.R
 	out := a.outgoing(body, ownTransport)
 	a.hop.service.renewConnections(base, a.pick.Endpoint.Address)
 	a.hop.service.calls.Begin(&a.call)
-	if resp, err = base.RoundTrip(out); err == nil {
+	if resp, err = a.roundTrip(base, out); err == nil {
 		a.hop.service.calls.Protocols.Responded(a.call.Duplex)
 		a.wrap(resp)
 		return resp, false, nil
 	}
 	err = a.rootCause(err)
 	how := a.ending(flight.Unreachable)
-	if invalidRequest(err) {
+	if invalidRequest(err) || errors.As(err, new(*detourError)) {
 		how = flight.CallerError
 	}
 	var op *net.OpError
@@ -138,20 +138,17 @@ func (a *attempt) outgoing(body io.ReadCloser, ownTransport bool) *http.Request 
 	a.call.Preview = a.purpose == purpose.Preview
 	a.call.NoUploadTimeout = h.noUploadTimeout
 	a.call.Region = a.pick.Endpoint.Region
-	mayLeaveBoundary := a.call.Region != h.service.client.opts.callerRegion
 	uploads := reqkind.HasBody(req) && !inMemory(req)
-	if h.timeout > 0 || h.service.calls.Grace > 0 || mayLeaveBoundary {
-		a.call.Aborter = a
-		_, notifies := ctx.(proxyhooks.CancelNotifier)
-		onlyResponseIsAborted := h.timeout == 0 && !uploads
-		switch {
-		case notifies && h.inbound != nil:
-			a.ctx.Context, ctx = ctx, &a.ctx
-		case ownTransport && h.inbound == nil && onlyResponseIsAborted:
-			a.closesToAbort = true
-		default:
-			ctx, a.cancel = context.WithCancelCause(ctx)
-		}
+	a.call.Aborter = a // any stream ends when its caller loses access
+	_, notifies := ctx.(proxyhooks.CancelNotifier)
+	onlyResponseIsAborted := h.timeout == 0 && !uploads
+	switch {
+	case notifies && h.inbound != nil:
+		a.ctx.Context, ctx = ctx, &a.ctx
+	case ownTransport && h.inbound == nil && onlyResponseIsAborted:
+		a.closesToAbort = true
+	default:
+		ctx, a.cancel = context.WithCancelCause(ctx)
 	}
 	routes, kind := &h.service.calls.Routes, contentType(req.Header)
 	if a.grpcRequest = isGRPC(kind) || isGRPCWeb(kind); a.grpcRequest {

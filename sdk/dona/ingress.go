@@ -106,6 +106,7 @@ func (c *Client) Ingress(config IngressConfig) (*Ingress, error) {
 		return nil, errors.New("ingress: Transport cannot be combined with WithMTLS")
 	}
 	config.Refresh = max(cmp.Or(config.Refresh, defaultRefresh), minRefresh)
+	config.Transport = ignoringEnvironment(config.Transport)
 	i := &Ingress{client: c, config: config, ready: make(chan struct{})}
 	i.errorLog = slog.NewLogLogger(c.opts.log.Handler(), slog.LevelDebug)
 	if config.Service != "" {
@@ -121,7 +122,7 @@ func (c *Client) Ingress(config IngressConfig) (*Ingress, error) {
 	}
 	c.work.Go(func() {
 		if i.only == nil {
-			i.follow(c.ctx)
+			c.startWatch(c.ctx, i)
 		}
 		<-c.ctx.Done()
 		i.closeIdleConnections()
@@ -171,6 +172,9 @@ func (i *Ingress) Forward(w http.ResponseWriter, r *http.Request, result *Ingres
 	x.takePreviewToken(r)
 	if i.config.Rewrite != nil {
 		i.config.Rewrite(&x.proxied)
+		if upstream.scheme == "https" { // ProxyRequest.SetURL must not turn TLS off
+			x.proxied.Out.URL.Scheme = upstream.scheme
+		}
 	}
 	if x.servePreviewLink(w) {
 		return

@@ -11,7 +11,6 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/ingress"
-	"github.com/dodona-project/dodona/sdk/internal/hosts"
 )
 
 const (
@@ -68,25 +67,22 @@ func (i *Ingress) Problem() error {
 	return nil
 }
 
-// follow keeps the rules up to date until ctx ends.
-func (i *Ingress) follow(ctx context.Context) {
+func (i *Ingress) follow(ctx context.Context, h *host, start *startup) {
 	c := i.client
-	var disk diskStart
-	disk.begin(c, i.loadCached)
 	reconnect := c.newReconnector()
-	for h := c.next(hosts.None); h != nil; {
-		err := i.watch(ctx, h, func(rules []*donav1.Ingress) {
-			disk.cancel()
-			reconnect.applied()
-			c.note(h, nil)
-			i.setProblem(h, i.use(rules))
-			i.saveCached(rules)
-		})
+	for h != nil {
+		start.try(h)
+		err := i.watch(ctx, h, start, reconnect)
 		if ctx.Err() != nil {
 			return
 		}
 		c.note(h, err)
-		disk.hostFailed(c, h, err)
+		if isDenial(err) {
+			start.end()
+		}
+		start.Lock()
+		start.hostFailed(h, err)
+		start.Unlock()
 		i.setProblem(h, err)
 		if storeProblem(err) {
 			reconnect.retry.Applied()
@@ -95,8 +91,46 @@ func (i *Ingress) follow(ctx context.Context) {
 	}
 }
 
+func (i *Ingress) watchRequest() *donav1.WatchIngressRequest {
+	return &donav1.WatchIngressRequest{CallerService: i.client.opts.callerService, CallerRegion: i.client.opts.callerRegion}
+}
+
+func (i *Ingress) probe(ctx context.Context, h *host) (apply func(), err error) {
+	api, err := i.client.api(ctx, h)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := api.WatchIngress(ctx, i.watchRequest())
+	if err != nil {
+		return nil, err
+	}
+	list, err := stream.Recv()
+	switch {
+	case isDenial(err):
+		return func() { i.setProblem(h, err) }, nil
+	case err != nil:
+		return nil, err
+	case cachedOnly(stream):
+		return func() { i.takeStale(list, h) }, errNoStore
+	}
+	return func() { i.take(list, h) }, nil
+}
+
+func (i *Ingress) take(list *donav1.IngressRules, h *host) {
+	i.setProblem(h, i.use(list.GetRules()))
+	i.saveCached(list.GetRules())
+}
+
+func (i *Ingress) takeStale(list *donav1.IngressRules, h *host) {
+	if i.routes.Load() == nil { // rules have no version, so the ones in use may be newer
+		i.take(list, h)
+	}
+}
+
 // watch applies each list of rules that h sends, and returns the error that ends the stream.
-func (i *Ingress) watch(ctx context.Context, h *host, apply func([]*donav1.Ingress)) error {
+func (i *Ingress) watch(ctx context.Context, h *host, start *startup, reconnect *reconnector) error {
 	api, err := i.client.api(ctx, h)
 	if err != nil {
 		return err
@@ -108,8 +142,7 @@ func (i *Ingress) watch(ctx context.Context, h *host, apply func([]*donav1.Ingre
 	leave := i.client.stay(h, cancel)
 	defer leave()
 
-	o := i.client.opts
-	stream, err := api.WatchIngress(ctx, &donav1.WatchIngressRequest{CallerService: o.callerService, CallerRegion: o.callerRegion})
+	stream, err := api.WatchIngress(ctx, i.watchRequest())
 	for err == nil {
 		var list *donav1.IngressRules
 		list, err = stream.Recv()
@@ -118,12 +151,16 @@ func (i *Ingress) watch(ctx context.Context, h *host, apply func([]*donav1.Ingre
 			break
 		}
 		if cachedOnly(stream) {
-			if i.routes.Load() == nil { // rules have no version, so the ones in use may be newer
-				apply(list.GetRules())
+			apply := func() { i.takeStale(list, h) }
+			if !start.postpone(h, apply) {
+				apply()
 			}
 			return errNoStore
 		}
-		apply(list.GetRules())
+		start.end()
+		reconnect.applied()
+		i.client.note(h, nil)
+		i.take(list, h)
 	}
 	return cmp.Or(context.Cause(ctx), err)
 }
@@ -168,9 +205,10 @@ func (i *Ingress) cacheScope() string {
 	return fmt.Sprintf("%q %q %q", i.client.opts.callerService, i.client.opts.callerRegion, i.config.Services)
 }
 
-func (i *Ingress) loadCached() {
+func (i *Ingress) startFromDisk(applyStale func()) {
+	applyStale()
 	dir := i.client.cache.dir()
-	if dir == nil {
+	if dir == nil || i.routes.Load() != nil {
 		return
 	}
 	rules, err := dir.LoadIngress(i.cacheScope())

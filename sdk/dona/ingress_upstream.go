@@ -33,8 +33,8 @@ func (i *Ingress) newUpstream(service string) *ingressUpstream {
 	if config != nil {
 		u.scheme, config.ServerName, config.NextProtos = "https", cmp.Or(config.ServerName, service), nil
 	}
-	newPool := i.config.Plaintext
-	if newPool == nil || config != nil {
+	newPool := func(idle time.Duration) http.RoundTripper { return ignoringEnvironment(i.config.Plaintext(idle)) }
+	if i.config.Plaintext == nil || config != nil {
 		newPool = func(idle time.Duration) http.RoundTripper { return ingressTransport(config, idle) }
 	}
 	u.http1 = newReusePolicy(max(cmp.Or(i.config.IdleTimeout, defaultIdleTimeout), 0), newPool)

@@ -11,9 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
@@ -259,7 +256,7 @@ func TestLastResortFollowsTheHostAndTheCache(t *testing.T) {
 	donatest.Until(t, "the last resort is back", serves)
 
 	h.mu.Lock()
-	h.watchErr = status.Error(codes.PermissionDenied, "not shared")
+	h.watchErr = notShared
 	h.mu.Unlock()
 	h.cutStreams()
 	donatest.Until(t, "a denied caller has no last resort", func() bool { return !serves() })

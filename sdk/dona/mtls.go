@@ -94,17 +94,12 @@ func (t *transport) newMTLS(config *tls.Config) (http.RoundTripper, error) {
 
 // withTLS returns a copy of base that uses only config for TLS.
 func withTLS(base *http.Transport, config *tls.Config) *http.Transport {
-	t := base.Clone()
+	t := cloneTransport(base)
 	t.TLSClientConfig = config.Clone()
 	t.DialTLSContext = nil
 	t.DialTLS = nil //nolint:staticcheck // deprecated, but it would still bypass config
 	if t.TLSHandshakeTimeout == 0 {
 		t.TLSHandshakeTimeout = connectTimeout
-	}
-	if base.TLSNextProto["h2"] != nil {
-		// Keep HTTP/2, with a connection pool of its own.
-		t.TLSNextProto = nil
-		t.ForceAttemptHTTP2 = true
 	}
 	if t.Protocols != nil && t.Protocols.UnencryptedHTTP2() {
 		t.Protocols.SetHTTP2(true)

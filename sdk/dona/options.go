@@ -99,7 +99,7 @@ func WithLogger(l *slog.Logger) Option { return func(o *options) { o.log = l } }
 
 // WithStreamGrace closes streams once their variant has been quarantined or without
 // traffic for d, so that callers reconnect to another variant. They do not count as
-// failures. gRPC connections also need donagrpc.WithStreams.
+// failures. Without donagrpc.WithStreams, a gRPC stream ends with its connection.
 //
 // By default streams stay open, unlike in dona proxy: only the application knows whether
 // its code reconnects, or loses a transfer.

@@ -2,7 +2,6 @@ package dona
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -47,11 +46,12 @@ func CallerFromContext(ctx context.Context) string { return mtls.CallerFromConte
 // has never had one responds 503, and fails its health checks unless it has AllowPlaintext.
 //
 // Serve wraps server.Handler and server.ConnContext, so use each server with one listener only.
-// server.TLSConfig must have no certificate. By default, HTTP/2 is also accepted in plaintext.
+// server.TLSConfig applies in addition to mTLS. A field that conflicts with it, such as a certificate
+// or ClientCAs, results in an error. By default, HTTP/2 is also accepted in plaintext.
 func (c *Client) Serve(server *http.Server, listener net.Listener, config ServerConfig) error {
 	secured, err := c.newServer(mtls.ServerConfig(config))
-	if hasOwnCertificate(server.TLSConfig) {
-		err = errors.New("serve mTLS: the SVID would replace the certificate in server.TLSConfig; serve that certificate with another http.Server on its own port")
+	if conflict := checkServer(server); conflict != nil {
+		err = fmt.Errorf("serve mTLS: %w", conflict)
 	}
 	if err != nil {
 		_ = listener.Close() // as server.Serve does
@@ -70,14 +70,7 @@ func (c *Client) Serve(server *http.Server, listener net.Listener, config Server
 		server.Protocols.SetHTTP2(true)
 		server.Protocols.SetUnencryptedHTTP2(true)
 	}
-	return server.Serve(secured.Gate.Listener(listener, func() []string { return protocolsOf(server) }))
-}
-
-func hasOwnCertificate(config *tls.Config) bool {
-	if config == nil {
-		return false
-	}
-	return len(config.Certificates) > 0 || config.GetCertificate != nil || config.GetConfigForClient != nil
+	return server.Serve(secured.Gate.Listener(listener, server.TLSConfig.Clone(), func() []string { return protocolsOf(server) }))
 }
 
 func (c *Client) newServer(config mtls.ServerConfig) (*mtls.Server, error) {
@@ -91,25 +84,16 @@ func (c *Client) newServer(config mtls.ServerConfig) (*mtls.Server, error) {
 	return &mtls.Server{ServerConfig: config, Gate: gate}, nil
 }
 
-// protocolsOf returns the ALPN protocols of a server that has started, and so has set up HTTP/2.
-func protocolsOf(server *http.Server) []string {
-	if server.TLSNextProto["h2"] != nil {
-		return []string{"h2", "http/1.1"}
-	}
-	return []string{"http/1.1"}
-}
-
 type originKey struct{}
 
 type connContextFunc = func(context.Context, net.Conn) context.Context
 
 func withOrigin(next connContextFunc) connContextFunc {
 	return func(ctx context.Context, conn net.Conn) context.Context {
-		ctx = context.WithValue(ctx, originKey{}, mtls.OriginOf(conn))
-		if next == nil {
-			return ctx
+		if next != nil {
+			ctx = next(ctx, conn) // first, because it may return an unrelated context
 		}
-		return next(ctx, conn)
+		return context.WithValue(ctx, originKey{}, mtls.OriginOf(conn))
 	}
 }
 

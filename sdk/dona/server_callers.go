@@ -10,7 +10,6 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/internal/mtls"
-	"github.com/dodona-project/dodona/sdk/internal/hosts"
 )
 
 // maxCallersRetry limits the backoff, because a server without its watch misses revocations.
@@ -45,27 +44,66 @@ type callersWatcher struct {
 	problem string // the last one that was logged
 }
 
+// run loads the cached list first. The gate admits nobody by it until it is settled.
 func (w *callersWatcher) run(ctx context.Context) {
-	c := w.client
 	defer w.gate.Settle()
 	w.loadCached()
+	w.client.startWatch(ctx, w)
+}
+
+func (w *callersWatcher) follow(ctx context.Context, h *host, start *startup) {
+	c := w.client
 	reconnect := c.newReconnector()
-	for h := c.next(hosts.None); h != nil; {
-		err := w.watch(ctx, h, reconnect)
+	for h != nil {
+		start.try(h)
+		err := w.watch(ctx, h, start, reconnect)
 		if ctx.Err() != nil {
 			return
 		}
 		c.note(h, err)
 		w.setProblem(fmt.Errorf("host %s: %w", h.address, err))
-		if w.gate.HasList() && !c.another(h) {
-			w.gate.Settle()
-		}
+		start.Lock()
+		start.hostFailed(h, err)
+		start.Unlock()
 		h = reconnect.wait(ctx, h, err, min(maxCallersRetry, reconnect.retry.Next(c.another(h))))
 	}
 }
 
+func (w *callersWatcher) probe(ctx context.Context, h *host) (apply func(), err error) {
+	if _, err := w.client.api(ctx, h); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := donav1.NewSharingClient(h.conn).WatchCallers(ctx, &donav1.WatchCallersRequest{Service: w.gate.Service})
+	if err != nil {
+		return nil, err
+	}
+	list, err := stream.Recv()
+	switch {
+	case err != nil:
+		return nil, err
+	case list.Stale || cachedOnly(stream):
+		return func() { w.useStale(list) }, errNoStore
+	}
+	return func() { w.use(list) }, nil
+}
+
+func (w *callersWatcher) startFromDisk(applyStale func()) {
+	applyStale()
+	if w.gate.HasList() {
+		w.gate.Settle()
+	}
+}
+
+func (w *callersWatcher) useStale(list *donav1.CallerList) {
+	if !w.gate.HasList() { // lists have no version, so the one in use may be newer
+		w.use(list)
+	}
+}
+
 // watch applies each list that h sends, and returns the error that ends the stream.
-func (w *callersWatcher) watch(ctx context.Context, h *host, reconnect *reconnector) error {
+func (w *callersWatcher) watch(ctx context.Context, h *host, start *startup, reconnect *reconnector) error {
 	c := w.client
 	if _, err := c.api(ctx, h); err != nil {
 		return err
@@ -86,11 +124,13 @@ func (w *callersWatcher) watch(ctx context.Context, h *host, reconnect *reconnec
 			break
 		}
 		if list.Stale || cachedOnly(stream) {
-			if !w.gate.HasList() { // lists have no version, so the one in use may be newer
-				w.use(list)
+			apply := func() { w.useStale(list) }
+			if !start.postpone(h, apply) {
+				apply()
 			}
 			return errNoStore
 		}
+		start.end()
 		reconnect.applied()
 		c.note(h, nil)
 		w.problem = ""

@@ -25,6 +25,7 @@ type Service struct {
 	signer *sticky.Signer // of sticky cookies
 
 	current         atomic.Pointer[state]
+	denial          atomic.Pointer[error]       // nil unless a host has denied this caller
 	guard           atomic.Pointer[canaryGuard] // nil unless there is a canary
 	attributeErrors atomic.Uint64
 	changed         atomic.Pointer[watchStatus]
@@ -41,9 +42,8 @@ type Service struct {
 	confirmed confirmations
 	probing   sync.Once
 
-	readyOnce, freshOnce sync.Once
-	ready                chan struct{} // closed with the first snapshot, from anywhere
-	fresh                chan struct{} // closed with the first that a host gave or confirmed
+	readyOnce sync.Once
+	ready     chan struct{} // closed with the first snapshot, from anywhere
 
 	telling sync.Mutex
 	told    chan struct{} // closed at the next change; nil = nobody waits
@@ -55,6 +55,8 @@ type Service struct {
 
 	unsaved atomic.Pointer[mirror.Snapshot] // what is not on disk yet
 	save    chan struct{}                   // one slot: something is unsaved
+	saving  sync.Mutex                      // held while the cache is changed
+	saved   *mirror.Snapshot                // the last one written; guarded by saving
 }
 
 // state is what a decision reads: one atomic load.
@@ -70,7 +72,6 @@ type state struct {
 type watchStatus struct {
 	staleSince time.Time // zero while a host confirms the snapshot
 	fromDisk   bool
-	graceEnds  time.Time // of a snapshot from disk; see diskGrace
 	host       string
 	problem    error
 	disk       error // why what was kept on disk is of no use
@@ -132,6 +133,7 @@ func (s *Service) pickInto(ctx context.Context, req *Request, pick *Pick, v *vis
 		s.client.reporter.Decision(p, &res, req.Unit, req.ID)
 	}
 	if res.Err != nil {
+		s.explainDenial(&res, d)
 		if res.Kind == KindUnavailable && len(req.Tried) == 0 || p.Endpoints() == 0 {
 			s.client.reporter.Unroutable(s.name)
 		}
@@ -185,6 +187,7 @@ func (s *Service) failover(ctx context.Context, req Request, from Decision, leav
 	res := p.Failover(&req, from.Variant, leave)
 	d := &pick.Decision
 	d.Kind, d.Reason = res.Kind, res.Reason
+	s.explainDenial(&res, d)
 	if res.Err == nil {
 		if !s.acquire(st, &req, &res, nil) {
 			return s.failover(ctx, req, from, leave)
@@ -219,59 +222,34 @@ func (s *Service) noData() error {
 	if s.refused != nil {
 		return s.refused
 	}
+	if denial := s.denial.Load(); denial != nil {
+		return fmt.Errorf("%w: %w", ErrNoData, *denial)
+	}
 	if problem := s.changed.Load().trouble(); problem != nil {
 		return fmt.Errorf("%w: no snapshot of service %s yet: %w", ErrNoData, s.name, problem)
 	}
 	return fmt.Errorf("%w: no snapshot of service %s yet", ErrNoData, s.name)
 }
 
-// diskGrace is how long Ready prefers a host's answer to a snapshot from disk.
-const diskGrace = 100 * time.Millisecond
-
-// Ready waits for the first snapshot, which may have no endpoints. If one is loaded from the
-// disk cache, Ready waits up to 100 ms more for a host. If ctx is done before there is any
-// snapshot, the error wraps [ErrNoData].
+// Ready waits for the first snapshot, which may have no endpoints. It comes from the disk cache if
+// every host refuses the connection, or none sends one within 2 s. If ctx is done before there is
+// any snapshot, the error wraps [ErrNoData].
 func (s *Service) Ready(ctx context.Context) error {
 	if s.refused != nil {
 		return s.refused
 	}
 	select {
-	case <-s.fresh:
+	case <-s.ready:
 		return nil
 	default:
 	}
 	select {
-	case <-s.fresh:
-		return nil
 	case <-s.ready:
+		return nil
 	case <-ctx.Done():
 		return fmt.Errorf("wait for service %s: %w: %w", s.name, context.Cause(ctx), s.noData())
 	case <-s.client.ctx.Done():
 		return ErrClosed
-	}
-	s.awaitHost(ctx, diskGrace)
-	return nil
-}
-
-// awaitGrace is for a request that has found no working endpoint in a snapshot that was just loaded
-// from disk. It waits for a host as Ready does, and reports whether that snapshot has been replaced.
-func (s *Service) awaitGrace(ctx context.Context) bool {
-	status := s.changed.Load()
-	if !status.fromDisk || !time.Now().Before(status.graceEnds) {
-		return false
-	}
-	s.awaitHost(ctx, time.Until(status.graceEnds))
-	return !s.changed.Load().fromDisk
-}
-
-func (s *Service) awaitHost(ctx context.Context, limit time.Duration) {
-	grace := time.NewTimer(limit)
-	defer grace.Stop()
-	select {
-	case <-s.fresh:
-	case <-grace.C:
-	case <-ctx.Done():
-	case <-s.client.ctx.Done():
 	}
 }
 

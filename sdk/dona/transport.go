@@ -14,6 +14,8 @@ type TransportConfig struct {
 	Request func(*http.Request) Request
 	// Base sends the requests; nil = a new transport with a 5 s dial timeout and no HTTP proxy,
 	// which does not lose requests to endpoints that close idle connections without notice.
+	// Requests go directly to their endpoint: an *http.Transport ignores the environment's proxy,
+	// and any other proxy results in a *RequestError.
 	Base http.RoundTripper
 	// Timeout limits the wait for response headers, and for more of a body that is
 	// not a stream. Upload progress restarts it. It is checked every 100 ms and
@@ -36,12 +38,13 @@ type TransportConfig struct {
 // There are up to 3 attempts, and each is reported. If no endpoint is eligible, the error is a
 // [*DeniedError] or an [*UnavailableError].
 //
-// The first request to a service waits up to 2 s for its snapshot and starts a watch that lasts
+// The first request to a service waits up to 2.5 s for its snapshot and starts a watch that lasts
 // until the client is closed, so do not take service names from user input.
 func (c *Client) Transport(config TransportConfig) http.RoundTripper {
 	if config.Request == nil {
 		config.Request = func(r *http.Request) Request { return FromContext(r.Context()) }
 	}
+	config.Base = ignoringEnvironment(config.Base)
 	t := &transport{client: c, config: config, plain: supplied(config.Base)}
 	if t.plain == nil {
 		t.plain = newReusePolicy(defaultIdleTimeout, func(idle time.Duration) http.RoundTripper { return direct(idle) })

@@ -30,7 +30,7 @@ func withServiceName(base http.RoundTripper, service string) http.RoundTripper {
 	if !ok || t.DialTLSContext != nil {
 		return base
 	}
-	named := t.Clone()
+	named := cloneTransport(t)
 	if named.TLSClientConfig == nil {
 		named.TLSClientConfig = &tls.Config{}
 	}
@@ -38,10 +38,6 @@ func withServiceName(base http.RoundTripper, service string) http.RoundTripper {
 		return base
 	}
 	named.TLSClientConfig.ServerName = service
-	if t.TLSNextProto["h2"] != nil {
-		// Keep HTTP/2, with a connection pool of its own.
-		named.TLSNextProto, named.ForceAttemptHTTP2 = nil, true
-	}
 	return &serviceTLS{byAddress: t, byName: named, exceptions: map[string]bool{}}
 }
 

@@ -8,16 +8,12 @@ import (
 	"io"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/internal/backoff"
 	"github.com/dodona-project/dodona/internal/reason"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 	"github.com/dodona-project/dodona/sdk/dona/digest"
-	"github.com/dodona-project/dodona/sdk/dona/internal/cache"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 	"github.com/dodona-project/dodona/sdk/dona/mirror"
 	"github.com/dodona-project/dodona/sdk/internal/hosts"
@@ -31,6 +27,7 @@ type held struct {
 	snapshot *mirror.Snapshot // nil = none
 	program  *decide.Program
 	where    string // a host, or a file
+	fromDisk bool
 	// provisional is set for a snapshot from the default cache. Any host's snapshot replaces it,
 	// because the cluster may have been recreated with the same CA.
 	provisional bool
@@ -41,6 +38,12 @@ func (h *held) version() uint64 {
 		return 0
 	}
 	return h.snapshot.Version()
+}
+
+// isOtherView reports whether a host's snapshot of the held version may differ from the held one,
+// because that was made for another caller or for another place.
+func (h *held) isOtherView(next *mirror.Snapshot) bool {
+	return h.fromDisk || !proto.Equal(h.snapshot.Config().GetBoundaries(), next.Config().GetBoundaries())
 }
 
 // base returns the snapshot on which hosts must build, or nil.
@@ -65,15 +68,18 @@ var (
 
 // watch keeps the snapshot up to date until ctx ends.
 func (s *Service) watch(ctx context.Context) {
-	var disk diskStart
 	if s.client.cache.enabled() {
-		disk.begin(s.client, s.startFromDisk)
 		s.client.work.Go(func() { s.keep(ctx) })
 	}
+	s.client.startWatch(ctx, s)
+}
+
+func (s *Service) follow(ctx context.Context, h *host, start *startup) {
 	reconnect := s.client.newReconnector()
 	full := false
-	for h := s.client.next(hosts.None); h != nil; {
-		err := s.stream(ctx, h, &disk, full, func() {
+	for h != nil {
+		start.try(h)
+		err := s.stream(ctx, h, start, full, func() {
 			reconnect.applied()
 			s.client.note(h, nil)
 			full = false
@@ -89,22 +95,79 @@ func (s *Service) watch(ctx context.Context) {
 			reconnect.retry.Applied() // the host is up, so keep polling it for the end of the problem
 		}
 		full = errors.Is(err, errFull) || full && !errors.Is(err, errBehind)
-		disk.hostFailed(s.client, h, err)
-		disk.Lock()
+		// A host that sent damage is there and can send the whole snapshot soon.
+		delay := reconnect.retry.Next(full || s.client.another(h))
+		if isDenial(err) {
+			start.end()
+		}
+		start.Lock()
+		start.hostFailed(h, err)
 		s.lost(fmt.Errorf("host %s: %w", h.address, err))
-		disk.Unlock()
-		if status.Code(err) == codes.PermissionDenied {
-			s.dropLastResort()
+		start.Unlock()
+		if isDenial(err) {
+			s.deny(err)
+		}
+		if s.denial.Load() != nil {
+			delay = min(delay, redialDelay()) // calls fail until the watch learns that access is back
 		}
 		s.client.opts.log.Info("watch ended", "service", s.name, "host", h.address, "error", err)
-		// A host that sent damage is there and can send the whole snapshot soon.
-		h = reconnect.wait(ctx, h, err, reconnect.retry.Next(full || s.client.another(h)))
+		h = reconnect.wait(ctx, h, err, delay)
+	}
+}
+
+func (s *Service) watchRequest(clientID string) *donav1.WatchConfigRequest {
+	return &donav1.WatchConfigRequest{
+		Service:       s.name,
+		ClientId:      clientID,
+		ListenerId:    s.client.listener.String(),
+		CallerService: s.client.opts.callerService,
+		CallerRegion:  s.client.opts.callerRegion,
+		DigestFormat:  digest.Format,
+		AcceptDelta:   true,
+
+		SupportsPreviews: true,
+	}
+}
+
+func (s *Service) probe(ctx context.Context, h *host) (apply func(), err error) {
+	api, err := s.client.api(ctx, h)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	id, _ := s.client.reporter.ID()
+	stream, err := api.WatchConfig(ctx, s.watchRequest(id))
+	if err != nil {
+		return nil, err
+	}
+	frame, err := stream.Recv()
+	switch {
+	case isDenial(err):
+		return func() { s.deny(err) }, nil
+	case err != nil:
+		return nil, err
+	case cachedOnly(stream):
+		return func() { s.takeStale(frame, h) }, errNoStore
+	}
+	return func() { _, _ = s.take(frame, h) }, nil // the watch moves to h, and reports an invalid frame
+}
+
+// takeStale uses a frame from a host without a store if it is valid and not older than the held
+// snapshot. Such a host cannot know whether a denial has ended.
+func (s *Service) takeStale(frame *donav1.ConfigSnapshot, h *host) {
+	isNews := frame.GetForm() != donav1.ConfigSnapshot_FORM_UNCHANGED && frame.GetVersion() >= s.held.version()
+	if !isNews || s.denial.Load() != nil {
+		return
+	}
+	if used, _ := s.take(frame, h); used {
+		s.lost(fmt.Errorf("host %s: %w", h.address, errNoStore))
 	}
 }
 
 // stream runs one watch until it ends and calls applied for each frame that was
 // good.
-func (s *Service) stream(ctx context.Context, h *host, disk *diskStart, full bool, applied func()) error {
+func (s *Service) stream(ctx context.Context, h *host, start *startup, full bool, applied func()) error {
 	api, err := s.client.api(ctx, h)
 	if err != nil {
 		return err
@@ -121,25 +184,15 @@ func (s *Service) stream(ctx context.Context, h *host, disk *diskStart, full boo
 	id, named := s.client.reporter.ID()
 	stay := context.AfterFunc(named, func() { cancel(errRenamed) })
 	defer stay()
-	req := &donav1.WatchConfigRequest{
-		Service:       s.name,
-		ClientId:      id,
-		ListenerId:    s.client.listener.String(),
-		CallerService: s.client.opts.callerService,
-		CallerRegion:  s.client.opts.callerRegion,
-		DigestFormat:  digest.Format,
-		AcceptDelta:   true,
-
-		SupportsPreviews: true,
-	}
-	disk.Lock()
+	req := s.watchRequest(id)
+	start.Lock()
 	have := s.held.base()
-	disk.Unlock()
+	s.received = nil
+	start.Unlock()
 	if have != nil && have.Version() > 0 && !full {
 		sum := have.Checksum()
 		req.LastVersion, req.LastChecksum = have.Version(), sum[:]
 	}
-	s.received = nil
 	behind := false
 	stream, err := api.WatchConfig(ctx, req)
 	for err == nil {
@@ -148,12 +201,16 @@ func (s *Service) stream(ctx context.Context, h *host, disk *diskStart, full boo
 			break
 		}
 		late.Stop()
-		disk.cancel()
 		if cachedOnly(stream) {
-			if frame.GetForm() != donav1.ConfigSnapshot_FORM_UNCHANGED {
-				_, _ = s.take(frame, h) // used only if it is valid and newer
+			apply := func() { s.takeStale(frame, h) }
+			if !start.postpone(h, apply) {
+				apply()
 			}
 			return errNoStore
+		}
+		start.end()
+		if err = ctx.Err(); err != nil { // another host may have responded first
+			break
 		}
 		used, err := s.take(frame, h)
 		switch {
@@ -214,6 +271,7 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 		full := withLastResort(have.Config(), f.GetLastResort())
 		full.UpstreamTimeoutMs, full.Rehearsal = f.GetUpstreamTimeoutMs(), f.GetRehearsal()
 		full.Preview, full.RouteWatch = f.GetPreview(), f.GetRouteWatch()
+		full.CallerRegion = f.GetCallerRegion()
 		s.signer.SetKey(f.GetCookieKey())
 		f = full
 	}
@@ -226,7 +284,7 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 	if have != nil && version < have.Version() {
 		return false, fmt.Errorf("version %d is lower than %d from %s: %w", version, have.Version(), s.held.where, errBehind)
 	}
-	if have != nil && version == have.Version() && version > 0 {
+	if have != nil && version == have.Version() && version > 0 && !s.held.isOtherView(next) {
 		if next.Checksum() != have.Checksum() {
 			return false, fmt.Errorf("version %d has checksum %x, but the copy from %s has %x: two hosts disagree about one version",
 				version, next.Checksum(), s.held.where, have.Checksum())
@@ -245,11 +303,23 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 		s.problem(h, err)
 		return false, nil
 	}
+	previous := s.held
 	s.held = held{snapshot: next, program: program, where: "host " + h.address}
 	s.signer.SetKey(next.Config().GetCookieKey())
 	s.saveSoon() // first, because the client may be closed as soon as the snapshot is in use
 	s.use(program, h)
+	if previous.snapshot != nil && !sameRules(previous.snapshot.Config(), next.Config()) {
+		s.flush() // or a crash would bring the previous rules back
+	}
 	return true, nil
+}
+
+func hasRules(s *donav1.ConfigSnapshot) bool {
+	return s.GetBoundaries() != nil || len(s.GetResidency().GetAllowedRegions()) > 0
+}
+
+func sameRules(a, b *donav1.ConfigSnapshot) bool {
+	return proto.Equal(a.GetBoundaries(), b.GetBoundaries()) && proto.Equal(a.GetResidency(), b.GetResidency())
 }
 
 // sameOutsideChecksum compares the fields in which hosts of different releases can disagree
@@ -257,25 +327,17 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 func sameOutsideChecksum(a, b *donav1.ConfigSnapshot) bool {
 	sameForIngress := a.GetUpstreamTimeoutMs() == b.GetUpstreamTimeoutMs() && proto.Equal(a.GetRehearsal(), b.GetRehearsal())
 	sameForRollout := proto.Equal(a.GetPreview(), b.GetPreview()) && proto.Equal(a.GetRouteWatch(), b.GetRouteWatch())
-	return sameForIngress && sameForRollout && proto.Equal(a.GetLastResort(), b.GetLastResort())
+	sameChoice := a.GetCallerRegion() == b.GetCallerRegion() && proto.Equal(a.GetLastResort(), b.GetLastResort())
+	return sameForIngress && sameForRollout && sameChoice
 }
 
 // compile prepares a snapshot for this caller. Only the watch calls it.
 func (s *Service) compile(config *donav1.ConfigSnapshot) (*decide.Program, error) {
-	p, err := decide.CompileForZone(config, &s.loads, s.client.opts.callerZone)
+	p, err := decide.CompileFor(config, &s.loads, decide.Caller{Region: s.client.opts.callerRegion, Zone: s.client.opts.callerZone})
 	if err == nil {
 		s.client.reporter.Track(p)
 	}
 	return p, err
-}
-
-// saveSoon queues the held snapshot for the disk cache.
-func (s *Service) saveSoon() {
-	s.unsaved.Store(s.held.snapshot)
-	select {
-	case s.save <- struct{}{}:
-	default:
-	}
 }
 
 // receive makes the snapshot that a frame leads to on this stream, verified. An
@@ -301,42 +363,13 @@ func (s *Service) receive(f *donav1.ConfigSnapshot) (next *mirror.Snapshot, err 
 	return next, nil
 }
 
-// saveEvery is the least time between two writes of a service's snapshot to disk:
-// a write costs what the snapshot weighs, not what changed.
-const saveEvery = time.Second
-
-// keep writes the newest snapshot to disk, the first at once and the last when ctx
-// ends, beside the watch: a slow disk delays no decision.
-func (s *Service) keep(ctx context.Context) {
-	save := func() {
-		next, dir := s.unsaved.Swap(nil), s.client.cache.dir()
-		if next == nil || dir == nil {
-			return
-		}
-		if err := dir.Save(next.Config(), time.Now()); err != nil {
-			s.client.opts.log.Warn("failed to cache the snapshot on disk", "service", s.name, "error", err)
-		}
-	}
-	defer save()
-	for {
-		select {
-		case <-s.save:
-		case <-ctx.Done():
-			return
-		}
-		save()
-		if backoff.Sleep(ctx, saveEvery) != nil {
-			return
-		}
-	}
-}
-
 // use decides by what is held from now on, as a host holds it too.
 func (s *Service) use(program *decide.Program, h *host) {
 	s.changed.Store(&watchStatus{host: h.address})
 	s.apply(program)
+	s.admit()
 	s.tell()
-	s.open(true)
+	s.open()
 }
 
 // problem notes a snapshot that was refused on a stream that goes on.
@@ -361,46 +394,4 @@ func (s *Service) lost(err error) {
 	s.tell()
 }
 
-func (s *Service) open(fresh bool) {
-	s.readyOnce.Do(func() { close(s.ready) })
-	if fresh {
-		s.freshOnce.Do(func() { close(s.fresh) })
-	}
-}
-
-// startFromDisk begins with the snapshot that was kept last, until a host answers.
-func (s *Service) startFromDisk() {
-	dir := s.client.cache.dir()
-	if dir == nil {
-		return
-	}
-	switch err := s.load(dir); {
-	case err == nil:
-		s.tell()
-		s.open(false)
-	case !errors.Is(err, cache.ErrNone):
-		s.changed.Store(&watchStatus{disk: err, problem: s.changed.Load().problem})
-		s.client.opts.log.Warn("ignoring the cached snapshot", "service", s.name, "error", err)
-	}
-}
-
-func (s *Service) load(dir *cache.Dir) error {
-	kept, err := dir.Load(s.name)
-	if err != nil {
-		return err
-	}
-	boundaries := kept.Snapshot.Config().GetBoundaries()
-	if own := boundaries.GetByRegion()[s.client.opts.callerRegion]; own != "" && own != boundaries.GetCaller() {
-		return fmt.Errorf("snapshot file %s was saved outside boundary %s, which this caller's region is in", kept.File, own)
-	}
-	program, err := s.compile(kept.Snapshot.Config())
-	if err != nil {
-		return fmt.Errorf("snapshot file %s: %w", kept.File, err)
-	}
-	s.signer.SetKey(kept.Snapshot.Config().GetCookieKey())
-	s.held = held{snapshot: kept.Snapshot, program: program, where: "file " + kept.File, provisional: s.client.cache.isDefault()}
-	s.changed.Store(&watchStatus{fromDisk: true, staleSince: kept.Saved, graceEnds: time.Now().Add(diskGrace), problem: s.changed.Load().problem})
-	s.calls.Returns.Update(program)
-	s.useStale()
-	return nil
-}
+func (s *Service) open() { s.readyOnce.Do(func() { close(s.ready) }) }

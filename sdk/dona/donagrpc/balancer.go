@@ -38,6 +38,8 @@ type connection struct {
 	ready   atomic.Bool // state is Ready, for pickers
 	failed  atomic.Bool // since it was created or last ready, so calls do not wait for it
 
+	socket atomic.Pointer[socket] // set before ready
+
 	// lastError is set before failed, because older pickers also see that change.
 	lastError atomic.Pointer[error]
 
@@ -56,28 +58,26 @@ func (b *connections) UpdateClientConnState(s balancer.ClientConnState) error {
 	reconnected := b.found != nil && b.found.stale && !found.stale // the network may be back
 	b.found = found
 	was := b.byAddress
-	b.byAddress = make(map[string]*connection, len(s.ResolverState.Endpoints))
+	b.byAddress = make(map[string]*connection, len(found.endpoints))
 	var made []*connection
-	for _, e := range s.ResolverState.Endpoints {
-		for _, a := range e.Addresses {
-			c := was[a.Addr]
+	for i := range found.endpoints {
+		address := found.endpoints[i].Address
+		c := b.byAddress[address]
+		if c == nil {
+			c = was[address]
 			// A returning endpoint may have lost the old connection. A new one also skips the reconnect backoff.
-			returned := c != nil && c.created < found.calls.Returns.Last(a.Addr)
+			returned := c != nil && c.created < found.calls.Returns.Last(address)
 			worthRetrying := c != nil && reconnected && c.failed.Load()
 			if c == nil || returned || worthRetrying {
-				if c = b.connection(a); c == nil {
+				if c = b.connection(resolver.Address{Addr: address}); c == nil {
 					continue
 				}
 				made = append(made, c)
 			}
 			c.ids = nil
-			b.byAddress[a.Addr] = c
+			b.byAddress[address] = c
 		}
-	}
-	for i := range found.endpoints {
-		if c := b.byAddress[found.endpoints[i].Address]; c != nil {
-			c.ids = append(c.ids, found.endpoints[i].ID)
-		}
+		c.ids = append(c.ids, found.endpoints[i].ID)
 	}
 	b.unready, b.waiting = map[*connection]struct{}{}, 0
 	for _, c := range b.byAddress {
@@ -98,9 +98,11 @@ func (b *connections) UpdateClientConnState(s balancer.ClientConnState) error {
 // connection creates a connection without opening it. It returns nil if gRPC rejects the request.
 func (b *connections) connection(a resolver.Address) *connection {
 	c := &connection{state: connectivity.Idle, created: flight.Now()}
+	creds := b.found.credentials
+	creds.transport = socketRecorder{creds.transport, a.Addr, b.found.hasDialer, &c.socket}
 	//nolint:staticcheck // there is no other way; one address is what it will take
 	sub, err := b.cc.NewSubConn([]resolver.Address{a}, balancer.NewSubConnOptions{
-		CredsBundle:        b.found.credentials, // deprecated, but nothing else overrides the dial options
+		CredsBundle:        creds, // deprecated, but nothing else overrides the dial options
 		HealthCheckEnabled: true,
 		StateListener:      func(s balancer.SubConnState) { b.moved(a.Addr, c, s) },
 	})

@@ -17,9 +17,10 @@ import (
 // call is one attempt of an RPC, or its wait for a connection.
 type call struct {
 	flight.Call
-	pick  dona.Pick
-	route *route
-	ctx   context.Context
+	pick   dona.Pick
+	route  *route
+	ctx    context.Context
+	socket *socket // nil while it waits
 
 	onDone func(balancer.DoneInfo) // the method done, bound once
 }
@@ -40,14 +41,20 @@ func (r *route) newCall(ctx context.Context, pick *dona.Pick) *call {
 }
 
 // start tracks an attempt on a ready connection.
-func (r *route) start(info balancer.PickInfo, pick *dona.Pick) *call {
+func (r *route) start(info balancer.PickInfo, pick *dona.Pick, over *socket) *call {
 	c := r.newCall(info.Ctx, pick)
+	c.socket = over
 	c.Route = r.calls.Routes.GRPC(info.FullMethodName)
 	if s, ok := info.Ctx.Value(streamKey{}).(*stream); ok && s.method == info.FullMethodName {
 		c.StreamMethod, c.Duplex, c.Aborter = true, true, s
 		defer s.attempt.Store(c)
 	} else {
-		c.StreamMethod = streamingMethod(info.FullMethodName)
+		var known bool
+		c.StreamMethod, known = streamingMethod(info.FullMethodName)
+		c.UnknownMethod = !known
+		if over != nil {
+			c.Aborter = over
+		}
 	}
 	r.calls.Begin(&c.Call)
 	return c
@@ -70,7 +77,7 @@ func (c *call) done(info balancer.DoneInfo) {
 		c.route.rpcs.update(c.ctx, func(h *history) { h.tried = append(slices.Clip(h.tried), c.Endpoint) })
 	}
 	c.end(how, result)
-	if c.Aborter == nil { // gRPC calls done once, and only a stream still refers to its attempt
+	if !c.Duplex { // gRPC calls done once, and only an intercepted stream still refers to its attempt
 		*c = call{onDone: c.onDone}
 		calls.Put(c)
 	}
@@ -88,6 +95,8 @@ func (c *call) classify(info balancer.DoneInfo) (flight.Ending, flight.Status) {
 	code := s.Code()
 	how, interrupted := flight.Interrupted(c.ctx)
 	switch {
+	case c.socket != nil && c.socket.aborted.Load():
+		return flight.CallerError, ok
 	case code == codes.Canceled && (interrupted || s.Message() == "grpc: the client connection is closing"):
 		return how, ok
 	case code == codes.DeadlineExceeded && how == flight.Expired:

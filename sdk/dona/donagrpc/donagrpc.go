@@ -8,8 +8,8 @@
 // endpoint that is removed gets no new calls, but its calls in flight finish.
 //
 // To retry calls, put a retryPolicy in [Config.ServiceConfig]. Each attempt goes to an endpoint
-// that the call has not tried, if there is one. Do not use grpc.WithDisableServiceConfig, which
-// disables this package's balancer.
+// that the call has not tried, if there is one. With grpc.WithDisableServiceConfig, which would
+// disable this package's balancer, calls return an error. Connections ignore HTTPS_PROXY.
 //
 // With [dona.WithMTLS], the balancer replaces a connection's transport credentials. [NewServer]
 // returns a server for such calls.
@@ -19,6 +19,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"strings"
 	"sync/atomic"
 
 	"google.golang.org/grpc/balancer"
@@ -105,9 +106,12 @@ func failure(err error) bool { return flight.GRPCStatus(status.Code(err)).Failur
 
 func (b *builder) Scheme() string { return Scheme }
 
-func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, _ resolver.BuildOptions) (resolver.Resolver, error) {
+func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, opts resolver.BuildOptions) (resolver.Resolver, error) {
 	if target.URL.Host != "" || target.Endpoint() == "" {
 		return nil, fmt.Errorf("target %.200q must have the form %s:///<service>; pass host addresses to dona.Dial", target.URL.String(), Scheme)
+	}
+	if opts.DisableServiceConfig {
+		return nil, fmt.Errorf("remove grpc.WithDisableServiceConfig from the connection to %.200q: it disables the balancer that routes its calls", target.URL.String())
 	}
 	text, err := serviceConfig(b.config.ServiceConfig)
 	if err != nil {
@@ -122,7 +126,7 @@ func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, _ resolv
 		cc: cc,
 		route: &route{
 			service: service, config: b.config, calls: flight.SetOf(service),
-			credentials: mtlsBundle(service), forwardsUnit: unit.IsForwardedBy(b.client),
+			credentials: newBundle(service, opts), hasDialer: opts.Dialer != nil, forwardsUnit: unit.IsForwardedBy(b.client),
 		},
 		config: config,
 		ended:  make(chan struct{}),
@@ -135,16 +139,19 @@ func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, _ resolv
 
 // serviceConfig adds the balancer to a service config.
 func serviceConfig(text string) (string, error) {
-	config := map[string]json.RawMessage{}
+	var written map[string]json.RawMessage
 	if text != "" {
-		if err := json.Unmarshal([]byte(text), &config); err != nil {
+		if err := json.Unmarshal([]byte(text), &written); err != nil {
 			return "", fmt.Errorf("Config.ServiceConfig must be a JSON object: %w", err)
 		}
 	}
-	for _, name := range []string{"loadBalancingConfig", "loadBalancingPolicy"} {
-		if _, there := config[name]; there {
+	config := map[string]json.RawMessage{}
+	for name, value := range written {
+		// gRPC ignores the case of a key.
+		if strings.EqualFold(name, "loadBalancingConfig") || strings.EqualFold(name, "loadBalancingPolicy") {
 			return "", fmt.Errorf("Config.ServiceConfig must not set %s; the balancer is always %s", name, Scheme)
 		}
+		config[name] = value
 	}
 	config["loadBalancingConfig"] = json.RawMessage(`[{"` + Scheme + `":{}}]`)
 	out, err := json.Marshal(config)

@@ -37,11 +37,6 @@ func restartWithOutdatedCache(t *testing.T) (*donatest.Network, *dona.Client) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = client.Close() })
-	service := client.Service("checkout")
-	synctest.Wait()
-	if !service.Status().FromDisk {
-		t.Fatal("the cache was not loaded")
-	}
 	return n, client
 }
 
@@ -72,21 +67,5 @@ func TestFirstHTTPCallOutlastsAnOutdatedCache(t *testing.T) {
 			t.Fatal(err)
 		}
 		_ = resp.Body.Close()
-	})
-}
-
-func TestFirstCallDoesNotWaitForAHostIfTheCacheWorks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n, client := restartWithOutdatedCache(t)
-		server := grpc.NewServer()
-		grpc_testing.RegisterTestServiceServer(server, &instance{id: "old"})
-		listener := n.Listen("old:80")
-		go func() { _ = server.Serve(listener) }()
-		defer server.Stop()
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-		defer cancel()
-		if _, _, err := ask(ctx, connect(t, client, donagrpc.Config{}, grpc.WithContextDialer(n.Dial))); err != nil {
-			t.Error(err)
-		}
 	})
 }

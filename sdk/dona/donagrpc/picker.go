@@ -76,11 +76,7 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 		}
 		// Every connected endpoint was tried, so allow one to be tried again.
 	}
-	result, err := p.pick(info, req, &h)
-	if p.provisional && unavailable(err) {
-		return result, balancer.ErrNoSubConnAvailable // another picker follows
-	}
-	return result, err
+	return p.pick(info, req, &h)
 }
 
 func (p *picker) pick(info balancer.PickInfo, req dona.Request, h *history) (balancer.PickResult, error) {
@@ -92,13 +88,31 @@ func (p *picker) pick(info balancer.PickInfo, req dona.Request, h *history) (bal
 	} else if err = p.skipFailed(ctx, req, &pick, h); err == nil {
 		if at := p.connected(ctx, req, &pick); at != nil {
 			unpark(parked)
-			return balancer.PickResult{SubConn: at.sub, Done: p.start(info, &pick).onDone, Metadata: p.unitMetadata(req.Unit)}, nil
+			over := at.socket.Load()
+			if err := p.checkDirect(over, &req, &pick); err != nil {
+				return balancer.PickResult{}, err
+			}
+			return balancer.PickResult{SubConn: at.sub, Done: p.start(info, &pick, over).onDone, Metadata: p.unitMetadata(req.Unit)}, nil
 		}
 		p.park(ctx, &pick, parked)
 		return balancer.PickResult{}, balancer.ErrNoSubConnAvailable
 	}
 	unpark(parked)
 	return balancer.PickResult{}, err
+}
+
+// checkDirect cancels a pick that is restricted to some regions, unless its socket leads to the endpoint.
+func (p *picker) checkDirect(over *socket, req *dona.Request, pick *dona.Pick) error {
+	if over == nil || !over.detour {
+		return nil
+	}
+	hasRegions := len(req.Regions) > 0 || len(req.IngressRegions) > 0
+	if !hasRegions && !p.calls.Restricted.Load() {
+		return nil
+	}
+	pick.Cancel()
+	return status.Errorf(codes.PermissionDenied, "the dialer of grpc.WithContextDialer or grpc.WithDialer connects to %s instead of the endpoint %s, "+
+		"which data residency does not allow", over.RemoteAddr(), pick.Endpoint.Address)
 }
 
 // unitMetadata also sends an empty unit, which overrides one that the application has copied
@@ -153,7 +167,7 @@ func (p *picker) skipFailed(ctx context.Context, req dona.Request, pick *dona.Pi
 		}
 		if unavailable(err) && cause != nil {
 			p.reportExhaustion(ctx, h, cause)
-			if p.credentials != nil {
+			if p.credentials.isMTLS {
 				cause = mtls.Explain(cause, p.calls.Service)
 			}
 			// As text: a wrapped status would end calls that wait for readiness.

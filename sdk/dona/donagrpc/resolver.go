@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"google.golang.org/grpc/attributes"
-	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/serviceconfig"
 
@@ -19,7 +18,8 @@ type route struct {
 	calls   *flight.Set
 	rpcs    histories
 
-	credentials  credentials.Bundle // nil = those of the dial options
+	credentials  bundle
+	hasDialer    bool // the application has set one
 	forwardsUnit bool
 }
 
@@ -29,9 +29,6 @@ type found struct {
 	endpoints []dona.Endpoint   // including the last resorts
 	refused   map[string]func() // of the last resorts, by endpoint ID
 	stale     bool              // the client is not in sync with any host
-
-	// provisional means that the endpoints are from disk, and a host may be about to replace them.
-	provisional bool
 }
 
 type foundKey struct{}
@@ -44,19 +41,13 @@ type watcher struct {
 	config *serviceconfig.ParseResult
 	cancel context.CancelFunc
 	ended  chan struct{}
-
-	waited bool // a host has had its moment to replace a snapshot from disk
 }
 
 func (w *watcher) run(ctx context.Context) {
 	defer close(w.ended)
 	for {
 		changed := w.route.service.Changed()
-		if w.tell() {
-			_ = w.route.service.Ready(ctx) // waits briefly for a host; there is a snapshot either way
-			w.waited = true
-			continue
-		}
+		w.tell()
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -65,37 +56,28 @@ func (w *watcher) run(ctx context.Context) {
 	}
 }
 
-// tell reports whether it has published provisional endpoints.
-func (w *watcher) tell() (provisional bool) {
+func (w *watcher) tell() {
 	endpoints, err := w.route.service.Endpoints()
 	if err != nil {
 		// Before the first snapshot calls wait, until an attempt to get it failed.
 		if w.route.service.Status().Problem != nil {
 			w.cc.ReportError(err)
 		}
-		return false
+		return
 	}
 	refused := map[string]func(){}
 	for _, r := range flight.LastResorts(w.route.service) {
 		endpoints, refused[r.Endpoint.ID] = append(endpoints, r.Endpoint), r.Refused
 	}
-	provisional = w.route.service.Status().FromDisk && !w.waited
+	// The state has no addresses. Another balancer would call them without any rule, and with
+	// HTTPS_PROXY, gRPC would replace them with the proxy's.
 	state := resolver.State{
-		Endpoints:     make([]resolver.Endpoint, 0, len(endpoints)),
 		ServiceConfig: w.config,
-		Attributes:    attributes.New(foundKey{}, &found{w.route, endpoints, refused, w.route.service.Status().Stale, provisional}),
-	}
-	seen := make(map[string]bool, len(endpoints))
-	for i := range endpoints {
-		if a := endpoints[i].Address; !seen[a] {
-			seen[a] = true
-			state.Endpoints = append(state.Endpoints, resolver.Endpoint{Addresses: []resolver.Address{{Addr: a}}})
-		}
+		Attributes:    attributes.New(foundKey{}, &found{w.route, endpoints, refused, w.route.service.Status().Stale}),
 	}
 	// What the balancer makes of it is asked again at the next change: there is
 	// nothing to resolve anew.
 	_ = w.cc.UpdateState(state)
-	return provisional
 }
 
 // ResolveNow does nothing: the host pushes what changes.

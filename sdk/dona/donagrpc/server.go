@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -25,17 +26,50 @@ import (
 // A rejected call gets PERMISSION_DENIED before any interceptor runs, or UNAVAILABLE if the server
 // has never had its list of callers.
 //
-// It replaces grpc.Creds, and it uses grpc.InTapHandle, which opts must therefore not contain.
-// Start the server with its method Serve: ServeHTTP bypasses both.
+// It replaces grpc.Creds, and returns an error for grpc.InTapHandle, which it uses itself. Start the
+// server with its method Serve: ServeHTTP has no mTLS, so its calls get PERMISSION_DENIED.
 func NewServer(client *dona.Client, config dona.ServerConfig, opts ...grpc.ServerOption) (*grpc.Server, error) {
 	server, err := mtls.ServerOf(client, mtls.ServerConfig(config))
 	if err != nil {
 		return nil, err
 	}
-	secured := serverCredentials{credentials.NewTLS(server.Gate.TLSConfig()), server.Gate}
+	secured := serverCredentials{credentials.NewTLS(server.Gate.Secure(nil)), server.Gate}
 	// Unlike an interceptor, a tap handle also runs for a handler that ignores interceptors.
 	authorize := func(ctx context.Context, info *tap.Info) (context.Context, error) { return admit(ctx, server, info) }
-	return grpc.NewServer(append(slices.Clip(opts), grpc.Creds(secured), grpc.InTapHandle(authorize))...), nil
+	first := []grpc.ServerOption{grpc.ChainUnaryInterceptor(requireAdmissionUnary), grpc.ChainStreamInterceptor(requireAdmissionStream)}
+	return newServer(slices.Concat(first, opts, []grpc.ServerOption{grpc.Creds(secured), grpc.InTapHandle(authorize)}))
+}
+
+// newServer returns an error where gRPC panics. Options are opaque, so there is no other way to find one.
+func newServer(opts []grpc.ServerOption) (server *grpc.Server, err error) {
+	defer func() {
+		problem := recover()
+		if text, _ := problem.(string); strings.Contains(text, "tap handle") {
+			err = errors.New("serve mTLS: remove grpc.InTapHandle, which donagrpc.NewServer uses to authorize calls; use an interceptor instead")
+		} else if problem != nil {
+			panic(problem)
+		}
+	}()
+	return grpc.NewServer(opts...), nil
+}
+
+type admittedKey struct{}
+
+var errNotAdmitted = status.Error(codes.PermissionDenied,
+	"the call was not authorized: start a server of donagrpc.NewServer with Serve instead of ServeHTTP, and keep the call's context in interceptors")
+
+func requireAdmissionUnary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+	if ctx.Value(admittedKey{}) == nil {
+		return nil, errNotAdmitted
+	}
+	return next(ctx, req)
+}
+
+func requireAdmissionStream(server any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+	if stream.Context().Value(admittedKey{}) == nil {
+		return errNotAdmitted
+	}
+	return next(server, stream)
 }
 
 func admit(ctx context.Context, server *mtls.Server, info *tap.Info) (context.Context, error) {
@@ -65,7 +99,7 @@ func admit(ctx context.Context, server *mtls.Server, info *tap.Info) (context.Co
 		delete(incoming, unitheader.MetadataKey)
 		ctx = metadata.NewIncomingContext(ctx, incoming)
 	}
-	return admission.Context(ctx), nil
+	return context.WithValue(admission.Context(ctx), admittedKey{}, true), nil
 }
 
 // serverCredentials accept TLS and plaintext on one port. Each call is authorized later.

@@ -17,10 +17,9 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
-// WithStreams returns a dial option that lets the SDK observe and close streams,
-// which a balancer alone cannot do. Without it, dona.WithStreamGrace does not apply,
-// streams stay open when a boundary excludes their endpoint, they have no latency,
-// and only methods in the protobuf registry are recognised as streaming.
+// WithStreams returns a dial option that lets the SDK observe and close single streams, which a
+// balancer alone cannot do. Without it, the SDK ends a stream by closing its connection, streams
+// have no latency, and only methods in the protobuf registry are recognised as streaming.
 func WithStreams() grpc.DialOption { return grpc.WithChainStreamInterceptor(interceptStream) }
 
 type streamKey struct{}
@@ -80,17 +79,17 @@ func (s *stream) RecvMsg(m any) error {
 // bounds its size.
 var streamingMethods sync.Map
 
-func streamingMethod(fullName string) bool {
+func streamingMethod(fullName string) (streaming, known bool) {
 	if streaming, ok := streamingMethods.Load(fullName); ok {
-		return streaming.(bool)
+		return streaming.(bool), true
 	}
 	name := strings.Replace(strings.TrimPrefix(fullName, "/"), "/", ".", 1)
 	found, _ := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
 	method, ok := found.(protoreflect.MethodDescriptor)
 	if !ok {
-		return false
+		return false, false
 	}
-	streaming := method.IsStreamingClient() || method.IsStreamingServer()
+	streaming = method.IsStreamingClient() || method.IsStreamingServer()
 	streamingMethods.Store(fullName, streaming)
-	return streaming
+	return streaming, true
 }

@@ -112,6 +112,13 @@ func (s *Set) Worked(host int) {
 	}
 }
 
+// Prefer makes a host the preferred one.
+func (s *Set) Prefer(host int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.preferred = host
+}
+
 // other draws one of the hosts that are not at rest, without avoid.
 func (s *Set) other(avoid int, now time.Time) int {
 	n := 0

@@ -68,6 +68,7 @@ func New(address string, o Options) (*grpc.ClientConn, error) {
 		}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxFrame)),
 		grpc.WithDisableServiceConfig(),
+		grpc.WithNoProxy(), // a host places a caller by its address, which must not be a forward proxy's
 		grpc.WithIdleTimeout(0),
 		grpc.WithResolvers(dnsBuilder{}),
 	}

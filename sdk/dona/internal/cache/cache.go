@@ -5,6 +5,8 @@
 //	"dona-snapshot-file 1\n" || SHA-256 of all that follows || i64be saved, unix ms ||
 //	u32be length || protobuf ConfigSnapshot
 //
+// The message may have an additional field, regionField, with the region of the caller that saved it.
+//
 // Files are replaced atomically and have mode 0600. Processes can share a directory: they
 // compare versions and write under a directory lock, so the newest version wins.
 package cache
@@ -21,6 +23,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -39,6 +42,8 @@ const (
 	// how often it is looked for.
 	lockPatience = 250 * time.Millisecond
 	lockEvery    = 2 * time.Millisecond
+
+	regionField = protowire.MaxValidNumber
 )
 
 // ErrNone says that nothing was kept.
@@ -47,7 +52,8 @@ var ErrNone = errors.New("no cached snapshot")
 // Dir is a folder of kept snapshots. Safe for concurrent use.
 type Dir struct {
 	Path     string
-	LastWins bool // Save replaces a newer version too, which may be from a store that no longer exists
+	Region   string // that the caller declares
+	LastWins bool   // Save replaces a newer version too, which may be from a store that no longer exists
 }
 
 // Kept is a snapshot that was read back.
@@ -55,6 +61,7 @@ type Kept struct {
 	Snapshot *mirror.Snapshot
 	Saved    time.Time
 	File     string
+	Region   *string // that the saving caller declared; nil = not recorded
 }
 
 // Load reads the snapshot of a service. The error says why there is none to use;
@@ -142,16 +149,32 @@ func Parse(b []byte, service string) (*Kept, error) {
 	if form := s.GetForm(); form != donav1.ConfigSnapshot_FORM_FULL && form != donav1.ConfigSnapshot_FORM_UNSPECIFIED {
 		return nil, fmt.Errorf("has form %s; a full snapshot is required", form)
 	}
+	region := takeRegion(s)
 	snapshot, err := mirror.Full(s)
 	if err != nil {
 		return nil, fmt.Errorf("fails snapshot checksum verification: %w", err)
 	}
-	return &Kept{Snapshot: snapshot, Saved: time.UnixMilli(saved)}, nil
+	return &Kept{Snapshot: snapshot, Saved: time.UnixMilli(saved), Region: region}, nil
+}
+
+// takeRegion removes regionField from a snapshot's unknown fields, and returns its value or nil.
+func takeRegion(s *donav1.ConfigSnapshot) *string {
+	unknown := s.ProtoReflect().GetUnknown()
+	value, found := bytes.CutPrefix(unknown, protowire.AppendTag(nil, regionField, protowire.BytesType))
+	region, n := protowire.ConsumeString(value)
+	if !found || n < 0 {
+		return nil
+	}
+	s.ProtoReflect().SetUnknown(value[n:])
+	return &region
 }
 
 // Encode returns the content of a file.
-func Encode(s *donav1.ConfigSnapshot, saved time.Time) ([]byte, error) {
-	message, err := proto.Marshal(s)
+func Encode(s *donav1.ConfigSnapshot, saved time.Time) ([]byte, error) { return encode(nil, s, saved) }
+
+// encode puts the fields in prefix before those of the snapshot.
+func encode(prefix []byte, s *donav1.ConfigSnapshot, saved time.Time) ([]byte, error) {
+	message, err := proto.MarshalOptions{}.MarshalAppend(prefix, s)
 	if err != nil {
 		return nil, err
 	}
@@ -169,7 +192,8 @@ func Encode(s *donav1.ConfigSnapshot, saved time.Time) ([]byte, error) {
 // Save keeps a full snapshot with its checksum, unless a newer version is kept
 // already.
 func (d *Dir) Save(s *donav1.ConfigSnapshot, now time.Time) error {
-	b, err := Encode(s, now)
+	region := protowire.AppendString(protowire.AppendTag(nil, regionField, protowire.BytesType), d.Region)
+	b, err := encode(region, s, now)
 	if err != nil {
 		return fmt.Errorf("cache snapshot: %w", err)
 	}
@@ -185,6 +209,24 @@ func (d *Dir) Save(s *donav1.ConfigSnapshot, now time.Time) error {
 	}
 	if err := d.replace(s.GetService(), b); err != nil {
 		return fmt.Errorf("save snapshot: %w", err)
+	}
+	return nil
+}
+
+// Has reports whether there is a snapshot file for a service.
+func (d *Dir) Has(service string) bool { return d.exists(service) }
+
+// Remove deletes the snapshot of a service, if there is one.
+func (d *Dir) Remove(service string) error { return d.remove(service) }
+
+func (d *Dir) exists(name string) bool {
+	_, err := os.Lstat(filepath.Join(d.Path, name))
+	return err == nil
+}
+
+func (d *Dir) remove(name string) error {
+	if err := os.Remove(filepath.Join(d.Path, name)); !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
 	return nil
 }

@@ -41,17 +41,16 @@ var (
 	ErrTimeout       = errors.New("upstream timeout")
 	ErrUploadStalled = errors.New("request body stalled")
 	ErrWithdrawn     = errors.New("stream closed because its variant was withdrawn")
-	// ErrOutsideBoundary is an ErrWithdrawn, because callers react to both by reconnecting.
-	ErrOutsideBoundary error = outsideBoundary{}
+	// These two are an ErrWithdrawn, because callers react to all three by reconnecting.
+	ErrOutsideBoundary error = withdrawn("stream closed because its endpoint is outside the caller's boundary")
+	ErrDenied          error = withdrawn("stream closed because the caller has lost its access to the service")
 )
 
-type outsideBoundary struct{}
+type withdrawn string
 
-func (outsideBoundary) Error() string {
-	return "stream closed because its endpoint is outside the caller's boundary"
-}
+func (w withdrawn) Error() string { return string(w) }
 
-func (outsideBoundary) Unwrap() error { return ErrWithdrawn }
+func (withdrawn) Unwrap() error { return ErrWithdrawn }
 
 // Status is the endpoint's response status. The zero value means no response.
 type Status struct {
@@ -83,6 +82,7 @@ type Call struct {
 	Duplex            bool          // the caller may pause its upload indefinitely
 	NoUploadTimeout   bool          // the server limits pauses in the upload, so Timeout does not
 	StreamMethod      bool          // known to be a stream before any response
+	UnknownMethod     bool          // a gRPC method that may or may not be a stream
 	Preview           bool          // not reported as open, and not closed while its canary is at 0%
 
 	set        *Set

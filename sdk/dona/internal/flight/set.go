@@ -62,6 +62,11 @@ type Set struct {
 	previewed string // the canary of the running rollout
 
 	boundaries atomic.Pointer[donav1.Boundaries]
+
+	// Denied closes all streams, because the caller has lost its access to the service.
+	Denied atomic.Bool
+	// Restricted means that a residency policy or a boundary applies to every call.
+	Restricted atomic.Bool
 }
 
 // Begin starts tracking a call, which is waiting for its endpoint.
@@ -165,8 +170,13 @@ func (s *Set) sweep() {
 
 // overdue returns the reason to abort a call, or nil.
 func (s *Set) overdue(c *Call, t time.Duration) error {
-	if s.leavesBoundary(c) && (c.StreamMethod || c.stream(t)) {
+	isLongUnknown := c.UnknownMethod && t-c.began >= openAfter
+	mayBeStream := c.StreamMethod || c.stream(t) || isLongUnknown
+	switch {
+	case mayBeStream && s.leavesBoundary(c):
 		return ErrOutsideBoundary
+	case mayBeStream && s.Denied.Load():
+		return ErrDenied
 	}
 	exempt := s.Grace <= 0 || c.Preview && c.Variant == s.previewed
 	switch {
@@ -174,7 +184,7 @@ func (s *Set) overdue(c *Call, t time.Duration) error {
 		c.withdrawn = time.Time{}
 	case c.withdrawn.IsZero():
 		c.withdrawn = time.Now()
-	case time.Since(c.withdrawn) >= s.Grace && (c.StreamMethod || c.stream(t)):
+	case time.Since(c.withdrawn) >= s.Grace && mayBeStream:
 		return ErrWithdrawn
 	}
 	switch {

@@ -182,13 +182,24 @@ func (l *callerList) revokes(peer *Peer) bool {
 	return listed && (reinstated == 0 || revocation.IssuedBefore(peer.leaf, reinstated))
 }
 
-// TLSConfig returns a server's configuration. The client certificate is optional, so that health
-// checks can connect, and so that a caller without one gets a readable error.
-func (g *Gate) TLSConfig() *tls.Config {
-	config := tlsconfig.TLSServerConfig(g.source)
-	config.ClientAuth = tls.RequestClientCert
+// Secure adds mTLS to an application's configuration, which may be nil, and returns it. The client
+// certificate is optional, so that health checks can connect, and so that a caller without one gets
+// a readable error.
+func (g *Gate) Secure(config *tls.Config) *tls.Config {
+	if config == nil {
+		config = &tls.Config{}
+	}
+	config.GetCertificate = tlsconfig.GetCertificate(g.source)
+	config.MinVersion = max(config.MinVersion, tls.VersionTLS12)
+	config.ClientAuth = max(config.ClientAuth, tls.RequestClientCert)
 	config.SessionTicketsDisabled = true // a resumed session would outlive the server's certificate
-	config.VerifyConnection = g.verify
+	own := config.VerifyConnection
+	config.VerifyConnection = func(state tls.ConnectionState) error {
+		if err := g.verify(state); err != nil || own == nil {
+			return err
+		}
+		return own(state)
+	}
 	return config
 }
 

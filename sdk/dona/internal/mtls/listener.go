@@ -9,9 +9,10 @@ import (
 )
 
 // Listener returns a listener for net/http that yields a *tls.Conn for each connection that starts
-// with a TLS handshake, and a *Conn for any other. protocols is called once, by the first Accept.
-func (g *Gate) Listener(inner net.Listener, protocols func() []string) net.Listener {
-	l := &listener{Listener: inner, gate: g, protocols: protocols, results: make(chan accepted)}
+// with a TLS handshake, and a *Conn for any other. It changes settings as [Gate.Secure] does.
+// protocols is called once, by the first Accept.
+func (g *Gate) Listener(inner net.Listener, settings *tls.Config, protocols func() []string) net.Listener {
+	l := &listener{Listener: inner, gate: g, config: g.Secure(settings), protocols: protocols, results: make(chan accepted)}
 	l.open, l.close = context.WithCancel(context.Background())
 	return l
 }
@@ -20,6 +21,7 @@ func (g *Gate) Listener(inner net.Listener, protocols func() []string) net.Liste
 type listener struct {
 	net.Listener
 	gate      *Gate
+	config    *tls.Config
 	protocols func() []string
 
 	start   sync.Once
@@ -35,9 +37,8 @@ type accepted struct {
 
 func (l *listener) Accept() (net.Conn, error) {
 	l.start.Do(func() {
-		config := l.gate.TLSConfig()
-		config.NextProtos = l.protocols()
-		go l.acceptAll(config)
+		l.config.NextProtos = l.protocols()
+		go l.acceptAll(l.config)
 	})
 	select {
 	case result := <-l.results:

@@ -25,7 +25,7 @@ const (
 	proxyCaller = "dona-proxy"
 	// proxyStartupWait is how long the first connections wait in the listen backlog for
 	// the routing configuration.
-	proxyStartupWait = 2 * time.Second
+	proxyStartupWait = 2500 * time.Millisecond // the client uses its disk cache after 2 s
 )
 
 // Command returns dona proxy.
