@@ -188,7 +188,8 @@ func TestApplyIsIdempotentAuditedAndPrunesOnRequest(t *testing.T) {
 		const retyped = "service: web\nvariant: v1\nflags:\n  new-ui:\n    type: bool\n    default: true\n"
 		g.expectProblems(serviceFile(retyped), "requires --prune")
 		g.expectProblems(serviceFile("service: web\nflags: {a: {require: [segment(staff)]}}", withPrune), "segment staff, which is missing")
-		if g.apply(retyped, withPrune); g.export() != retyped {
+		g.apply(retyped, withPrune, withRelease)
+		if g.export() != retyped {
 			t.Errorf("after pruning:\n%s", g.export())
 		}
 		if report, err := g.admin.CheckStore(ctx(t), &donav1.CheckStoreRequest{}); err != nil || len(report.Problems) > 0 {
@@ -368,7 +369,7 @@ func TestApplyGrantsNoExtraPermissions(t *testing.T) {
 	} {
 		deployer.expectProblems(serviceFile("service: web\nflags: {allowed: {}}\n"+setting), denied)
 	}
-	deployer.expectProblems(serviceFile("service: web", withPrune), denied, denied, denied, denied)
+	deployer.expectProblems(serviceFile("service: web", withPrune, withRelease), denied, denied, denied, denied)
 
 	plain := limits.Override(&donav1.StartRolloutRequest{Service: "web", StableVariant: "v1", CanaryVariant: "v2"})
 	_, err := donav1.NewControlPlaneClient(s.login("/ns/shop/sa/ci").overGRPC).StartRollout(ctx(t), plain)

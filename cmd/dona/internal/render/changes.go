@@ -16,6 +16,9 @@ func Applied(s *donav1.ServiceChanges) []string {
 
 // Diff shows the changes that would be made to a service, line by line.
 func Diff(s *donav1.ServiceChanges) []string {
+	if s.Revision == "" { // the regions have none
+		return changes(s, ":", lineDiff)
+	}
 	return changes(s, fmt.Sprintf(" (revision %s):", s.Revision), lineDiff)
 }
 

@@ -1,4 +1,4 @@
-// Package apply configures services from YAML files. It parses each document, compares it with
+// Package apply configures services and regions from YAML files. It parses each document, compares it with
 // the store, expresses the difference as the requests of the individual RPCs, and runs those
 // in one transaction per service. host/api calls it, and host/fsck for files alone.
 package apply
@@ -91,32 +91,42 @@ func (a *Applier) Export(ctx context.Context, caller Caller, req *donav1.ExportR
 
 // Diff returns the changes that Apply would make.
 func (a *Applier) Diff(ctx context.Context, caller Caller, req *donav1.ApplyRequest) (*donav1.ApplyReply, error) {
-	plans, problems, err := (&run{a, caller, req, true}).validate(ctx)
+	plans, regions, problems, err := (&run{a, caller, req, true}).validate(ctx)
+	if err != nil {
+		return nil, err
+	}
 	reply := &donav1.ApplyReply{Problems: problems}
+	if err := regions.execute(ctx, reply); err != nil || len(reply.Problems) > 0 {
+		return reply, err
+	}
 	for _, p := range plans {
 		reply.Services = append(reply.Services, p.result)
 	}
-	return reply, err
+	return reply, nil
 }
 
-// Apply validates every service and then commits them one by one.
+// Apply validates every document. It then commits the regions, so that a new boundary is in force
+// before a service's own rule is lifted, and the services one by one.
 func (a *Applier) Apply(ctx context.Context, caller Caller, req *donav1.ApplyRequest) (*donav1.ApplyReply, error) {
 	if caller.Authorize == nil {
 		return nil, refusal.New(refusal.Denied, "applying requires the admin or deployer role")
 	}
 	r := &run{a, caller, req, false}
-	plans, problems, err := r.validate(ctx)
+	plans, regions, problems, err := r.validate(ctx)
 	if err != nil {
 		return nil, err
 	}
 	reply := &donav1.ApplyReply{Problems: problems}
+	if err := regions.execute(ctx, reply); err != nil || len(reply.Problems) > 0 {
+		return reply, err
+	}
 	for _, p := range plans {
 		d := p.doc
 		if err = p.execute(ctx, true); errors.Is(err, errStale) {
 			p, err = r.attempt(ctx, d, true)
 		}
 		if err != nil {
-			return nil, withProgress(err, d.service, len(reply.Services))
+			return nil, withProgress(err, d.service, reply)
 		}
 		if reply.Problems = problemsOf([]*document{d}); len(reply.Problems) > 0 {
 			break
@@ -127,23 +137,30 @@ func (a *Applier) Apply(ctx context.Context, caller Caller, req *donav1.ApplyReq
 }
 
 // withProgress keeps an error such as "not applied" from describing the earlier services.
-func withProgress(err error, name string, applied int) error {
+func withProgress(err error, name string, reply *donav1.ApplyReply) error {
+	var applied []string
+	if reply.RegionEffect != nil {
+		applied = append(applied, "the regions")
+	}
+	if len(reply.Services) > 0 {
+		applied = append(applied, "the services before "+name)
+	}
 	var r *refusal.Error
-	if applied == 0 || !errors.As(err, &r) {
+	if len(applied) == 0 || !errors.As(err, &r) {
 		return err
 	}
 	return &refusal.Error{Kind: r.Kind, Reason: r.Reason, Cause: r.Cause,
-		Text: fmt.Sprintf("the services before %s are applied; %[1]s: %v", name, r)}
+		Text: fmt.Sprintf("%s are applied; %s: %v", strings.Join(applied, " and "), name, r)}
 }
 
-// validate returns either a plan for every service, or problems.
-func (r *run) validate(ctx context.Context) (plans []*plan, problems []*donav1.FileProblem, err error) {
+// validate returns either a plan for every service and for the regions, or problems.
+func (r *run) validate(ctx context.Context) (plans []*plan, regions *regionPlan, problems []*donav1.FileProblem, err error) {
 	if err := checkRequest(r.request); err != nil {
-		return nil, nil, err
+		return nil, nil, nil, err
 	}
 	docs, err := parse(r.request.Files)
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, nil, err
 	}
 	for _, d := range docs {
 		if d.service == "" {
@@ -154,27 +171,30 @@ func (r *run) validate(ctx context.Context) (plans []*plan, problems []*donav1.F
 			p, err = r.attempt(ctx, d, false)
 		}
 		if err := d.report(err, "service"); err != nil {
-			return nil, nil, err
+			return nil, nil, nil, err
 		}
 		plans = append(plans, p)
 	}
+	if regions, err = r.planRegions(ctx, docs); err != nil {
+		return nil, nil, nil, err
+	}
 	if problems = problemsOf(docs); len(problems) > 0 {
-		return nil, problems, nil
+		return nil, nil, problems, nil
 	}
 	declared := func(name string) bool {
 		return slices.ContainsFunc(docs, func(d *document) bool { return d.service == name })
 	}
 	for name := range r.request.ExpectedRevisions {
 		if !declared(name) {
-			return nil, nil, refusal.Field("expected_revisions", "names %s, which is not in the files", limits.Quote(name))
+			return nil, nil, nil, refusal.Field("expected_revisions", "names %s, which is not in the files", limits.Quote(name))
 		}
 	}
 	for _, entry := range r.request.Enable {
 		if name, flag, _ := strings.Cut(entry, "/"); !declared(name) || limits.Name(flag) != nil {
-			return nil, nil, refusal.Field("enable", "must be SERVICE/FLAG with a service in the files, got %s", limits.QuoteOrEmpty(entry))
+			return nil, nil, nil, refusal.Field("enable", "must be SERVICE/FLAG with a service in the files, got %s", limits.QuoteOrEmpty(entry))
 		}
 	}
-	return plans, nil, nil
+	return plans, regions, nil, nil
 }
 
 func checkRequest(req *donav1.ApplyRequest) error {

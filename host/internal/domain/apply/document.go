@@ -19,12 +19,13 @@ import (
 
 const maxProblems = 1000
 
-// A document is one service in a file, with the problems found in it so far.
+// A document is one service in a file, or some regions, with the problems found in it so far.
 type document struct {
 	*spec
 	file     string
 	root     *yaml.Node
-	observed bool // see observedKey
+	regions  map[string]*region // nil for a service
+	observed bool               // see observedKey
 	problems []*donav1.FileProblem
 }
 
@@ -66,6 +67,11 @@ func parse(files []*donav1.ServiceFile) (docs []*document, err error) {
 
 func readDocument(file string, root *yaml.Node) *document {
 	d := &document{spec: newSpec(), file: file, root: root}
+	regions, _ := child(root, regionsKey)
+	if service, _ := child(root, "service"); regions != nil && service == nil {
+		d.readRegions()
+		return d
+	}
 	d.inspect(false, d.codec().read)
 	if d.rollout != nil && d.hold == nil {
 		d.hold = new(true)
@@ -89,6 +95,9 @@ func rejectDuplicates(docs []*document) {
 		}
 		if d.service != "" {
 			claim(d.service, "service")
+		}
+		for name := range d.regions {
+			claim("region "+name, regionsKey, name)
 		}
 		for i, rule := range d.ingress {
 			if rule != nil {

@@ -19,6 +19,9 @@ func Validate(req *donav1.ApplyRequest) (*donav1.ApplyReply, error) {
 		return nil, err
 	}
 	reply := &donav1.ApplyReply{}
+	if len(regionDocuments(docs)) > 0 {
+		reply.Regions = &donav1.ServiceChanges{}
+	}
 	for _, d := range docs {
 		if d.service == "" {
 			continue

@@ -66,6 +66,7 @@ func (r *run) plan(ctx context.Context, d *document) (*plan, error) {
 	desired.rollout = p.rollout
 	// The host sets this for new services, so a file that omits it has not drifted.
 	desired.upstreamTimeoutMs = cmp.Or(desired.upstreamTimeoutMs, stored.upstreamTimeoutMs)
+	p.keepRules(stored, &desired)
 	p.compare(stored, &desired)
 	p.planKillSwitches(&desired)
 	if err := p.checkSteps(ctx); err != nil {

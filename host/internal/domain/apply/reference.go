@@ -24,7 +24,7 @@ type Key struct {
 
 // Keys returns every key of a service file, in the order of an export. A key's default is the
 // last sentence of its description in the JSON Schema, if that starts with "Default: ".
-func Keys() []Key { return keysOf("", newSpec().codec().shape().fields) }
+func Keys() []Key { return keysOf("", allFields()) }
 
 func keysOf(parent string, fields []field) (keys []Key) {
 	for _, f := range fields {

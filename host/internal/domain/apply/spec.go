@@ -50,17 +50,30 @@ const (
 
 func newSpec() *spec { return &spec{segments: map[string]*flag{}, flags: map[string]*flag{}} }
 
-// Schema returns the JSON Schema of a service document.
+// Schema returns the JSON Schema of a document, which has either a service or regions.
 func Schema() ([]byte, error) {
-	s := newSpec().codec().schema()
+	s := object(allFields()).schema()
+	delete(s, "required")
+	s["if"] = schema{"required": []string{regionsKey}}
+	s["then"] = schema{"propertyNames": schema{"pattern": `^(regions|\$schema|x-.*)$`}}
+	s["else"] = schema{"required": []string{"service"}}
 	s["$schema"], s["title"] = "http://json-schema.org/draft-07/schema#", "Dodona service"
 	s["patternProperties"] = schema{"^x-": schema{"description": "Holds YAML anchors."}}
 	return json.MarshalIndent(s, "", "  ")
 }
 
+// allFields returns the keys of both kinds of document.
+func allFields() []field {
+	return append(newSpec().codec().shape().fields, regionsField(nil))
+}
+
+func schemaField() field {
+	return field{"$schema", text(new(string), nil), "Location of the JSON Schema, for editors."}
+}
+
 func (s *spec) codec() codec {
 	return object([]field{
-		{"$schema", text(new(string), nil), "Location of the JSON Schema, for editors."},
+		schemaField(),
 		{"service", text(&s.service, limits.Service).with(required), "Name of the service: up to 63 lowercase letters, digits and inner hyphens. Applying the file creates a service that does not exist."},
 		{"variant", text(&s.variant, limits.Name).with(notNull), "The variant (version) that should serve. Changing it starts a rollout. Omit it with `rollout.auto`, or each apply returns to this variant."},
 		{observedKey, text(new(string), nil), "Written by `dona export`. While `variant` is unchanged, the file does not undo later automatic rollouts."},

@@ -55,6 +55,8 @@ func (o *applyOptions) add(cmd *cobra.Command) {
 	fl.BoolVar(&o.request.Supersede, "supersede", false, "replace an active rollout of another variant, or abort it to return to stable")
 	fl.BoolVar(&o.request.Retry, "retry", false, "start a variant again after an abort, or after its quarantine was lifted")
 	fl.StringSliceVar(&o.request.Enable, "enable", nil, "SERVICE/FLAG of a disabled flag that the files may enable, redefine or prune; may be repeated")
+	fl.BoolVar(&o.request.Force, "force", false, "change the regions even if callers lose a service or endpoints are excluded")
+	fl.BoolVar(&o.request.ReleaseCallers, "release-callers", false, "change the regions even if callers leave their boundary; with --prune, delete omitted residency and sharing rules")
 }
 
 // withFiles completes the request and connects.
@@ -82,7 +84,7 @@ func applyCommand(a *cliapp.App, watch WatchFunc) *cobra.Command {
 	var dryRun cliapp.DryRun
 	cmd := &cobra.Command{
 		Use:   "apply -f FILE",
-		Short: "Configure services from YAML files",
+		Short: "Configure services and regions from YAML files",
 		Example: `  dona export checkout > checkout.yaml
   dona diff -f checkout.yaml
   dona apply -f checkout.yaml --wait`,
@@ -90,6 +92,9 @@ func applyCommand(a *cliapp.App, watch WatchFunc) *cobra.Command {
 Changing "variant" starts a rollout. Each service changes in one transaction, and nothing
 changes if any file is invalid. If "variant" was rolled back or aborted, the other settings
 still apply, and the exit code is 1.
+
+A document with "regions" is applied first, and checked as by "dona region set": if it would
+cut off or release callers, the command lists them, changes nothing and exits 4.
 
 --dry-run evaluates the files' checks instead. To preview the changes, use dona diff. The
 default --timeout of both commands is one minute.`,
@@ -139,8 +144,14 @@ func diffCommand(a *cliapp.App) *cobra.Command {
 				for _, s := range reply.Services {
 					changed += min(len(s.Changes), 1)
 				}
-				if err := showChanges(a, reply, unchanged, render.Diff); err != nil || changed == 0 {
+				if err := showChanges(a, reply, unchanged, render.Diff); err != nil {
 					return err
+				}
+				if reply.RegionEffect != nil {
+					return &cliapp.Error{Exit: cliapp.ExitUnverified, Kind: cliapp.KindReported, Message: "the regions would change"}
+				}
+				if changed == 0 {
+					return nil
 				}
 				return &cliapp.Error{Exit: cliapp.ExitUnverified, Kind: cliapp.KindReported, Message: fmt.Sprintf("services that would change: %d of %d", changed, len(reply.Services))}
 			})
@@ -179,13 +190,18 @@ const unchanged = "nothing was changed"
 
 // showChanges prints a response. If that has problems, it fails with the message failure.
 func showChanges(a *cliapp.App, reply *donav1.ApplyReply, failure string, format func(*donav1.ServiceChanges) []string) error {
+	all := reply.Services
+	if r := reply.Regions; r != nil {
+		all = append([]*donav1.ServiceChanges{{Service: "regions", Changes: r.Changes, Warnings: r.Warnings}}, all...)
+	}
 	err := a.Print(reply, func() (lines []string) {
-		for _, s := range reply.Services {
+		lines = a.Style().RegionEffect(reply.RegionEffect)
+		for _, s := range all {
 			lines = append(lines, format(s)...)
 		}
 		return lines
 	})
-	for _, s := range reply.Services {
+	for _, s := range all {
 		for _, warning := range s.Warnings {
 			a.Note(render.Clean("warning: " + s.Service + ": " + warning))
 		}
@@ -200,8 +216,13 @@ func showChanges(a *cliapp.App, reply *donav1.ApplyReply, failure string, format
 			f.Exit = cliapp.ExitConfig
 		}
 	}
-	if len(reply.Services) > 0 {
+	switch effect := reply.RegionEffect; {
+	case len(reply.Services) > 0:
 		f.Exit, f.Message = cliapp.ExitFailed, "only the listed services were applied"
+	case effect.GetApplied():
+		f.Exit, f.Message = cliapp.ExitFailed, "only the regions were applied"
+	case effect != nil:
+		f.Exit = cliapp.ExitRefused
 	}
 	return f
 }

@@ -1,10 +1,12 @@
 package applycmd
 
 import (
+	"errors"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"go.yaml.in/yaml/v3"
 	"golang.org/x/time/rate"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
@@ -15,24 +17,32 @@ import (
 const documentMarker = "---\n"
 
 func exportCommand(a *cliapp.App) *cobra.Command {
-	var all, secrets bool
+	var all, regions, secrets bool
 	cmd := &cobra.Command{
 		Use:     "export SERVICE",
-		Short:   "Print a service's configuration as YAML for dona apply",
-		Example: "  dona export checkout > checkout.yaml",
+		Short:   "Print a service's configuration, or the regions, as YAML for dona apply",
+		Example: "  dona export checkout > checkout.yaml\n  dona export --regions > regions.yaml",
 		Args: func(cmd *cobra.Command, args []string) error {
-			if !all {
+			switch {
+			case !all && !regions:
 				return cliapp.Args("SERVICE")(cmd, args)
-			} else if len(args) > 0 {
+			case all && regions:
+				return cliapp.Usagef("--all includes the regions; omit --regions")
+			case len(args) > 0 && all:
 				return cliapp.Usagef("SERVICE and --all are mutually exclusive")
+			case len(args) > 0:
+				return cliapp.Usagef("SERVICE and --regions are mutually exclusive")
 			}
 			return nil
 		},
 		RunE: a.RunWithHost(func(c *cliapp.Conn, args []string) (err error) {
 			var reply *donav1.ExportReply
-			if all {
+			switch {
+			case all:
 				reply, err = exportAll(c, secrets)
-			} else {
+			case regions:
+				reply, err = exportRegions(c)
+			default:
 				reply, err = export(c, args[0], secrets)
 			}
 			if err != nil {
@@ -47,7 +57,8 @@ func exportCommand(a *cliapp.App) *cobra.Command {
 			return a.Print(reply, func() []string { return []string{documentMarker + strings.TrimSuffix(reply.Content, "\n")} })
 		}),
 	}
-	cmd.Flags().BoolVar(&all, "all", false, "export every service that you can read, instead of SERVICE")
+	cmd.Flags().BoolVar(&all, "all", false, "export the regions and every service that you can read, instead of SERVICE")
+	cmd.Flags().BoolVar(&regions, "regions", false, "export the regions instead of SERVICE")
 	cmd.Flags().BoolVar(&secrets, "include-secrets", false, "print literal plugin secrets instead of ***; requires the admin role")
 	return cmd
 }
@@ -56,13 +67,45 @@ func export(c *cliapp.Conn, service string, secrets bool) (*donav1.ExportReply, 
 	return cliapp.Call(c, "export of "+service, donav1.NewDeclarativeClient(c.GRPC).Export, &donav1.ExportRequest{Service: service, IncludeSecrets: secrets})
 }
 
-// exportAll returns all services or an error, because a partial export would look complete.
+// exportRegions fails with the kind NOT_FOUND if there are none.
+func exportRegions(c *cliapp.Conn) (*donav1.ExportReply, error) {
+	list, err := cliapp.Call(c, "regions", donav1.NewRegionsClient(c.GRPC).ListRegions, &donav1.ListRegionsRequest{})
+	if err != nil {
+		return nil, err
+	}
+	if len(list.Regions) == 0 {
+		return nil, cliapp.Failf("NOT_FOUND", "no regions are defined")
+	}
+	type region struct {
+		Boundary string   `yaml:"boundary,omitempty"`
+		Networks []string `yaml:"networks,omitempty,flow"`
+	}
+	byName := map[string]region{}
+	for _, r := range list.Regions {
+		byName[r.Name] = region{r.Boundary, r.Networks}
+	}
+	var text strings.Builder
+	encoder := yaml.NewEncoder(&text)
+	encoder.SetIndent(2)
+	err = errors.Join(encoder.Encode(map[string]any{"regions": byName}), encoder.Close())
+	return &donav1.ExportReply{Content: text.String()}, err
+}
+
+// exportAll returns the regions and all services or an error, because a partial export would look complete.
 func exportAll(c *cliapp.Conn, secrets bool) (*donav1.ExportReply, error) {
 	list, err := cliapp.Call(c, "services", c.Control.ListServices, &donav1.ListServicesRequest{})
 	if err != nil {
 		return nil, err
 	}
 	var documents []string
+	regions, err := exportRegions(c)
+	switch {
+	case err == nil:
+		documents = append(documents, regions.Content)
+	case cliapp.HasKind(err, "NOT_FOUND"), cliapp.HasKind(err, "PERMISSION_DENIED"): // a deployer cannot read them
+	default:
+		return nil, err
+	}
 	pace := rate.NewLimiter(90, 200) // a host allows 100 calls per second, with a burst of 400
 	for _, service := range slices.Sorted(slices.Values(list.Services)) {
 		if err := pace.Wait(c.Ctx); err != nil {

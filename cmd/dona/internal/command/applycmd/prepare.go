@@ -26,6 +26,9 @@ func Prepare(a *cliapp.App, c *cliapp.Conn, service, path string, exists bool) (
 	if len(preview.Problems) > 0 {
 		return nil, showChanges(a, preview, unchanged, render.Diff)
 	}
+	if preview.Regions != nil {
+		return nil, cliapp.Configf("--file defines regions, and may configure only %s; use dona apply for regions", service)
+	}
 	for _, s := range preview.Services {
 		if s.Service != service {
 			return nil, cliapp.Configf("--file configures %s, and may configure only %s; use dona apply for other services", s.Service, service)

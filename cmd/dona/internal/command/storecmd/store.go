@@ -52,7 +52,7 @@ func adoptCommand(a *cliapp.App) *cobra.Command {
 		Use:     "adopt --reason TEXT",
 		Short:   "Accept a foreign store's contents and give up the missing data",
 		Example: "  dona store adopt --reason 'Redis disk failed, no backup available'",
-		Long: `A foreign store is a Redis store that lost data or was restored from a backup. You must
+		Long: `A foreign store is missing, has lost data, or is not the one that the host last used. You must
 recreate any missing flags, policies and rollouts, so recover the data instead if you can.
 Clients keep their previous configuration until you run "dona store release". Run this
 against any one host that shares the store; the others follow. The caller and the reason
