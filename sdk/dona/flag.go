@@ -2,6 +2,7 @@ package dona
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -9,7 +10,8 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 )
 
-// ErrNoFlag means that the service has no flag with that key.
+// ErrNoFlag means that the service has no flag with that key, or that the host does not send it to
+// this caller because it is server-only or depends on such a flag.
 var ErrNoFlag = decide.ErrNoFlag
 
 // ErrUnit means that a request's Unit is longer than 1,024 bytes or contains a zero byte.
@@ -53,6 +55,9 @@ func (s *Service) Flag(ctx context.Context, key string, req Request) (Evaluation
 	}
 	out := Evaluation{ConfigVersion: st.program.Version(), Stale: st.stale}
 	res, err := st.program.EvaluateFlag(key, &req)
+	if errors.Is(err, ErrNoFlag) && s.client.opts.callerService != s.name {
+		err = fmt.Errorf("%w; if it is server-only, it goes only to that service and to the consumers that dona share set names", err)
+	}
 	if err != nil {
 		return out, fmt.Errorf("flag %.130q of service %s: %w", key, s.name, err)
 	}
