@@ -7,8 +7,11 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest/shell"
 	"github.com/dodona-project/dodona/internal/residency"
 	"github.com/dodona-project/dodona/internal/systest"
 	"github.com/dodona-project/dodona/sdk/dona"
@@ -167,5 +170,38 @@ func TestDeniedCallsDoNotAffectARollout(t *testing.T) {
 	s.awaitServed(euWest, "pay", "v2", euWest)
 	if direct := s.log.since(0, func(l logLine) bool { return l.service == "pay" && l.caller == edgeService }); len(direct) > 0 {
 		t.Errorf("the servers got %d calls from the unplaced proxy", len(direct))
+	}
+}
+
+// dona register watches its own service, to see whether its endpoint is the last one.
+func TestUnplacedInstanceDrainsInFull(t *testing.T) {
+	s := shell.New(t)
+	s.StartHost("--dev")
+	s.Sh("dona region set us-east && dona region set eu-west --boundary eu")
+	register := func(name string) *shell.Process {
+		p := s.Background(name, "dona register web --variant v1 --address %s --drain-timeout 1h --last-drain-timeout 10ms", systest.Serve(t, http.NotFound))
+		p.WaitForOutput("endpoint registered")
+		return p
+	}
+	busy := register("busy")
+	client, err := dona.Dial(t.Context(), s.Host, dona.WithoutCache(), dona.WithCaller("orders", usEast))
+	s.Must(err)
+	s.Cleanup(func() { _ = client.Close() })
+	var call dona.Pick
+	systest.Until(t, "an endpoint", func() bool {
+		call, err = client.Service("web").Pick(t.Context(), dona.Request{})
+		return err == nil
+	})
+	register("other")
+
+	busy.Signal(syscall.SIGTERM)
+	s.UntilPrinted("draining", "dona status web")
+	time.Sleep(2 * time.Second)
+	if exited, _ := busy.Exited(); exited {
+		t.Fatalf("the drain ended with a call in flight, although another endpoint serves:\n%s", busy.Output())
+	}
+	call.Done(dona.Outcome{Success: true})
+	if code := busy.Wait(); code != 0 {
+		t.Errorf("exit code %d", code)
 	}
 }
