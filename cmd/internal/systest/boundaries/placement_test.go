@@ -80,13 +80,19 @@ func TestCallerDeclaresAWrongRegion(t *testing.T) {
 	s.awaitSnapshots()
 	s.expectUnplaced(typo, "dona region set eu-wst")
 
-	s.stage("a restart from its disk cache")
-	typo.stop()
-	typo.uplink = &uplink{cut: true}
-	typo.launch()
-	from := s.log.length()
-	if errs := typo.order(1); len(errs) != 1 || s.log.length() > from {
-		t.Errorf("the cache revived the routes: %+v", s.log.all()[from:])
+	s.stage("a restart from a disk cache")
+	s.dona("region set us-east --clear-boundary --release-callers")
+	unbounded := s.startCaller(usEast, behindNAT)
+	s.placeOrders(unbounded)
+	for _, saved := range []*instance{typo, unbounded} {
+		saved.stop()
+		restarted := s.newInstance("orders", "v1", euWest)
+		restarted.declares, restarted.cacheDir, restarted.uplink = "eu-wst", saved.cacheDir, &uplink{cut: true}
+		restarted.launch()
+		from := s.log.length()
+		if errs := restarted.order(1); len(errs) != 1 || s.log.length() > from {
+			t.Errorf("the cache of a caller in %s revived the routes: %+v", saved.declares, s.log.all()[from:])
+		}
 	}
 }
 

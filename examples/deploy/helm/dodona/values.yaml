@@ -36,8 +36,9 @@ keys:
 
 # Without a URL, one host runs on the embedded store. Changing it migrates no data.
 redis:
+  # A new cluster requires appendonly yes and appendfsync always.
   url: ""  # such as redis://dona@redis.data.svc:6379
-  # The number of Redis replicas that must confirm a durable write.
+  # The total number of Redis replicas, which must all confirm a durable write.
   replicas: 0
   passwordSecret: ""
   passwordKey: password
