@@ -20,11 +20,12 @@ func (h *Host) apiOptions() api.Options {
 			KeepaliveTime: c.KeepaliveTime, KeepaliveTimeout: c.KeepaliveTimeout, KeepaliveMinTime: c.KeepaliveMinTime,
 		},
 		HostAdmin: &api.HostAdmin{
-			HostID: st.HostID, Version: buildVersion, Store: st.Store, Actions: audit.Guard(st.Store), Audit: st.Audit,
+			HostID: st.HostID, Version: buildVersion, Store: st.Store, Actions: audit.Guard(h.rules.Store()), Audit: st.Audit,
 			Plugins: h.plugins, Alarms: h.alarms.Listed, Stopping: h.stopping, Operate: st.Operations(), Identities: h.identity.Issuer(),
 			Pins: h.cluster.pins,
 		},
 	}
+	o.HostAdmin.Operate.ReviewRules = h.rules.Review
 	h.identity.ConfigureAPI(&o)
 	return o
 }

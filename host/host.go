@@ -18,7 +18,9 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/config"
+	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/domain/notify"
+	"github.com/dodona-project/dodona/host/internal/state/rules"
 	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	"github.com/dodona-project/dodona/host/internal/wiring/hostidentity"
 	"github.com/dodona-project/dodona/host/internal/wiring/hoststore"
@@ -39,6 +41,7 @@ type Host struct {
 	health    *health.Server
 
 	store    *hoststore.Handle
+	rules    *rules.Keeper
 	identity *hostidentity.Manager
 	plugins  *pluginadmin.Manager
 	cluster  clusterPlugins
@@ -78,7 +81,8 @@ func New(c *config.Config, log hclog.Logger) (_ *Host, err error) {
 	if err != nil {
 		return nil, configError("environment", err)
 	}
-	h.identity = hostidentity.New(hostidentity.Options{Config: c, Alarms: &h.alarms, Logger: log, Registerer: h.metrics})
+	kept := identity.OpenRules(c.DataDir, log.Named("rules"))
+	h.identity = hostidentity.New(hostidentity.Options{Config: c, Rules: kept, Alarms: &h.alarms, Logger: log, Registerer: h.metrics})
 	if err := h.identity.LoadMappings(); err != nil {
 		return nil, err
 	}
@@ -114,6 +118,8 @@ func New(c *config.Config, log hclog.Logger) (_ *Host, err error) {
 	if err != nil {
 		return nil, err
 	}
+	h.rules = h.newKeeper(kept)
+	h.identity.SetKeeper(h.rules)
 	h.plugins.SetStore(h.store)
 	h.alarms.PollTexts("store", h.storeAlarms)
 	h.registerMetrics()

@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/dodona-project/dodona/host/config"
+	"github.com/dodona-project/dodona/host/fsck"
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/wiring/auditjobs"
 	"github.com/dodona-project/dodona/host/internal/wiring/hostidentity"
@@ -68,7 +69,8 @@ func IssueOperator(ctx context.Context, c *config.Config, req OperatorRequest, l
 	}
 	// Checked first, so that a rejected request replaces no key.
 	id := "spiffe://" + c.TrustDomain + "/admin/" + req.Name
-	if revoked, err := identity.IsRevoked(ctx, s, id); err != nil {
+	known := identity.NewRevocations(identity.OpenRules(c.DataDir, log))
+	if revoked, err := known.IsRevoked(ctx, s, id); err != nil {
 		return nil, err
 	} else if revoked {
 		return nil, fmt.Errorf("%s is revoked; choose another operator with --name", id)
@@ -121,5 +123,5 @@ func AdoptStore(ctx context.Context, c *config.Config, reason string, log hclog.
 	if err := hoststore.Adopt(ctx, s, InitActor, reason); err != nil {
 		return nil, fmt.Errorf("%s: %w", c.Store, err)
 	}
-	return rollout.RestoreWarnings(ctx, s), nil
+	return append(rollout.RestoreWarnings(ctx, s), fsck.RuleWarnings(ctx, s, c.DataDir)...), nil
 }

@@ -50,7 +50,8 @@ func (h *Host) wire() error {
 	p := &planes{strategies: pluginadapter.NewStrategies(h.plugins.Host)}
 	probes, analyzers := pluginadapter.NewProbes(h.plugins.Host), analysis.New(h.plugins.Host)
 
-	actions := audit.Guard(st.Store) // for writes that carry an audit entry
+	kept := h.rules.Store()      // for whatever reads or changes a rule
+	actions := audit.Guard(kept) // for writes that carry an audit entry
 	plane := service.New(actions, st.Audit, st.HostID)
 	auditJobs, err := auditjobs.New(auditjobs.Options{
 		Config: c, Store: st, Signer: h.signer, Services: plane.Services, PeerCredentials: h.identity.PeerCredentials(),
@@ -92,7 +93,7 @@ func (h *Host) wire() error {
 		return err
 	}
 	p.feeds, err = snapshot.New(snapshot.Options{
-		Store: st.Store, Source: plane.Source(), OnRewind: h.alarmRewind, Lost: h.lost, Grace: c.RestartGrace,
+		Store: kept, Source: plane.Source(), OnRewind: h.alarmRewind, Lost: h.lost, Grace: c.RestartGrace,
 		OnLost: func(service string) error { return plane.Renew(context.Background(), service) },
 		Logger: h.log.Named("snapshot"), Registerer: h.metrics,
 	})
@@ -122,7 +123,7 @@ func (h *Host) wire() error {
 		Store: actions, Plane: plane, Audit: st.Audit, Rollouts: rollouts, HostID: st.HostID, Logger: h.log, Registerer: h.metrics,
 	})
 	control := &api.ControlPlane{
-		Store: st.Store, Audit: st.Audit, Plane: plane, Sessions: p.sessions, Feeds: p.feeds, Rollouts: rollouts, Delivery: deployments,
+		Store: kept, Audit: st.Audit, Plane: plane, Sessions: p.sessions, Feeds: p.feeds, Rollouts: rollouts, Delivery: deployments,
 		Reports:  service.NewReports(plane, rollouts, time.Now, h.metrics),
 		Attester: &audit.Attester{Store: actions, Log: st.Audit, Signer: h.signer, Archive: auditJobs.Archive},
 		Checks:   checks.Broker, Strategy: p.strategies.ValidateForService, Probe: probes.Validate, Wall: time.Now, Stopping: h.stopping,
@@ -176,6 +177,7 @@ func (h *Host) wire() error {
 		loop.New("rollout series", rollouts.RunSampler),
 		loop.New("notifications", notifier.Run),
 		loop.Critical("deployments", deployments.Run),
+		loop.New("rules", h.rules.Run),
 		loop.New("sharing", control.EndShutOut),
 		loop.New("planner", plans.Run),
 		h.followPluginPins(&probes.Recent, control.Evaluations),

@@ -21,9 +21,16 @@ const maxReleaseWarnings = 10
 // a gRPC caller in the trailer.
 func (h *Host) releaseStore(control *api.ControlPlane) func(ctx context.Context, actor, note string) (bool, error) {
 	return func(ctx context.Context, actor, note string) (bool, error) {
+		ruleWarnings, err := h.rules.ReviewAll(ctx)
+		if err != nil {
+			return false, err
+		}
 		released, err := h.store.Cluster.Release(ctx, actor, note)
 		if err != nil || !released {
 			return released, err
+		}
+		if err := h.rules.Released(ctx); err != nil {
+			h.log.Warn("cannot clear the list of restored rules", "error", err)
 		}
 		warnings, err := unservedWeights(ctx, control)
 		if err != nil {
@@ -36,7 +43,10 @@ func (h *Host) releaseStore(control *api.ControlPlane) func(ctx context.Context,
 		if more := len(warnings) - maxReleaseWarnings; more > 0 {
 			warnings = append(warnings[:maxReleaseWarnings], fmt.Sprintf("%d more warnings are in the host's log", more))
 		}
-		_ = grpc.SetTrailer(ctx, metadata.MD{reason.WarningKey: warnings}) // fails for a call over HTTP
+		for _, warning := range ruleWarnings {
+			h.log.Warn("released the store", "warning", warning)
+		}
+		_ = grpc.SetTrailer(ctx, metadata.MD{reason.WarningKey: append(ruleWarnings, warnings...)}) // fails for a call over HTTP
 		return true, nil
 	}
 }

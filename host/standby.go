@@ -38,6 +38,9 @@ func (h *Host) loadState(ctx context.Context) (err error) {
 	if err := restoremark.Take(h.config.DataDir, func() error { return h.store.Cluster.RecordRestore(ctx) }); err != nil {
 		return err
 	}
+	if err := h.rules.Sync(ctx); err != nil {
+		return err
+	}
 	if h.signer == nil {
 		if h.signer, err = auditjobs.OpenSigner(ctx, h.config, h.store, h.log); err != nil {
 			return err

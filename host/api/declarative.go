@@ -7,6 +7,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/api/authz"
 	"github.com/dodona-project/dodona/host/internal/domain/apply"
+	"github.com/dodona-project/dodona/host/internal/state/rules"
 	"github.com/dodona-project/dodona/host/refusal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -29,7 +30,7 @@ func newDeclarativeServer(c *ControlPlane) donav1.DeclarativeServer {
 }
 
 func (s *declarativeServer) Apply(ctx context.Context, req *donav1.ApplyRequest) (*donav1.ApplyReply, error) {
-	return s.applier.Apply(ctx, s.permissions(ctx), req)
+	return s.applier.Apply(rules.FromFiles(ctx), s.permissions(ctx), req)
 }
 
 func (s *declarativeServer) Diff(ctx context.Context, req *donav1.ApplyRequest) (*donav1.ApplyReply, error) {

@@ -33,6 +33,9 @@ type StoreOperations struct {
 
 	BackupArchive func(w io.Writer) error // only the archived audit segments
 
+	// ReviewRules restores the rules that an adopted store lacks, and returns warnings. Optional.
+	ReviewRules func(ctx context.Context) ([]string, error)
+
 	// Release ends the hold that follows an adoption or a restore. Optional.
 	Release func(ctx context.Context, actor, reason string) (released bool, err error)
 }
@@ -63,15 +66,33 @@ func (s *HostAdmin) AdoptStore(ctx context.Context, req *donav1.AdoptStoreReques
 		return nil, err
 	}
 	recorded := s.Operate.Recorded(ctx)
+	ruleWarnings := s.reviewRules(ctx)
 	h, err := s.GetHost(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
-	h.Warnings = rollout.RestoreWarnings(ctx, s.Store)
+	h.Warnings = append(rollout.RestoreWarnings(ctx, s.Store), ruleWarnings...)
 	if recorded != nil {
 		h.Alarms = append(h.Alarms, fmt.Sprintf("the store was adopted, but writing the audit entry failed and will be retried: %v", recorded))
 	}
 	return h, nil
+}
+
+// reviewRules leaves half of the call's time for the reply, because the store is adopted already.
+func (s *HostAdmin) reviewRules(ctx context.Context) []string {
+	if s.Operate.ReviewRules == nil {
+		return nil
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+		defer cancel()
+	}
+	warnings, err := s.Operate.ReviewRules(ctx)
+	if err != nil {
+		return []string{"the hosts have not finished restoring their copy of the rules, and dona store release waits for that: " + err.Error()}
+	}
+	return warnings
 }
 
 // ReleaseStore confirms the data of an adopted or restored store.

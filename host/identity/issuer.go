@@ -92,7 +92,7 @@ func newIssuer(o Options) *Issuer {
 		o.Wall = time.Now
 	}
 	if o.Revocations == nil {
-		o.Revocations = NewRevocations(o.DataDir, o.Logger)
+		o.Revocations = NewRevocations(OpenRules(o.DataDir, o.Logger))
 	}
 	return &Issuer{o: o, keys: keyDir{path: filepath.Join(o.DataDir, "ca"), trustDomain: o.TrustDomain, next: o.Next}}
 }
@@ -399,7 +399,7 @@ func (i *Issuer) confirm(tx store.Tx, req issuance, activeID string, notBefore t
 		return err
 	case !req.own && revokesCertificate(r, req.current): // a host has the CA key anyway
 		return refusal.New(refusal.Denied, "the certificate of %s is revoked", id)
-	case in(&have, active).GetKeyId() != activeID, earliestNotBefore(r).After(notBefore), revocationSupersedes(i.o.Revocations.lookup(id), r):
+	case in(&have, active).GetKeyId() != activeID, earliestNotBefore(r).After(notBefore):
 		return errOvertaken
 	}
 	return nil

@@ -10,16 +10,14 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/datadir"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
-// Each host keeps a copy of the CA record and of the revocation list in its data
-// directory. When the store is erased or restored from a backup, the hosts write their
-// copies back, so that the loss neither locks out an identity nor readmits one.
+// Each host keeps a copy of the CA record in its data directory. When the store is erased or
+// restored from a backup, the hosts write their copies back, so that the loss locks out no identity.
 
 const authoritiesCache = "authorities.cache"
 
@@ -121,45 +119,4 @@ func (i *Issuer) publish(v *view) {
 	if err != nil {
 		i.o.Logger.Warn("cannot cache the CA record", "file", file, "error", err)
 	}
-}
-
-// revocationSupersedes reports whether stored is missing, or is an earlier state of
-// known. A corrupt record has no ID and stays in force.
-func revocationSupersedes(known, stored *statev1.Revocation) bool {
-	if known.GetSpiffeId() == "" || stored == nil {
-		return known.GetSpiffeId() != ""
-	}
-	return stored.GetSpiffeId() != "" && cmp.Or(
-		cmp.Compare(known.GetRevokedMs(), stored.GetRevokedMs()),
-		cmp.Compare(known.GetCutoffUnix(), stored.GetCutoffUnix()), // raised by a reinstatement
-	) > 0
-}
-
-// restoreRevocations writes back the revocations that the store has lost.
-func (i *Issuer) restoreRevocations(ctx context.Context, lost []*statev1.Revocation) error {
-	for batch := range slices.Chunk(lost, 100) {
-		err := i.o.Store.Update(store.WithPriority(ctx, store.Critical), store.Soft, func(tx store.Tx) error {
-			for _, r := range batch {
-				stored, err := loadRevocation(tx, r.GetSpiffeId())
-				if err != nil {
-					return err
-				}
-				if !revocationSupersedes(r, stored) {
-					continue // another host was first
-				}
-				entry := audit.Entry{Kind: "svid.reinstate", Actor: "host:" + i.o.HostID, Detail: map[string]string{"spiffe_id": r.GetSpiffeId()}}
-				if inForce(r) {
-					entry.Kind, entry.Detail["reason"] = "svid.revoke", "restored after the store lost it"
-				}
-				if err := i.saveRevocation(tx, r, entry); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -1,15 +1,19 @@
 package identity_test
 
 import (
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/testing/testwait"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 const caRecord = "identity/ca"
@@ -104,24 +108,43 @@ func TestDropDeletesTheKeyOnEveryHost(t *testing.T) {
 }
 
 func TestRevocationsSurviveAnErasedStore(t *testing.T) {
-	o := options(t, memory(t))
+	st := memory(t)
+	o := keeping(options(t, st), st)
 	i := open(t, o)
 	id, stolen := enroll(t, i, identity.TokenRequest{Service: "web"})
 	_, err := i.Revoke(t.Context(), admin, id.String(), "stolen")
 	fatal(t, err)
 
 	empty := memory(t)
-	o.Store, o.Revocations = empty, identity.NewRevocations(o.DataDir, o.Logger)
+	o = keeping(o, empty)
+	if revoked, err := o.Revocations.IsRevoked(t.Context(), empty, id.String()); err != nil || !revoked {
+		t.Errorf("revoked for a stopped host: %v, %v", revoked, err)
+	}
 	i = open(t, o)
 	if !o.Revocations.Revoked(id.String(), stolen) {
 		t.Error("the certificate is valid again")
 	}
-	if revoked, err := identity.IsRevoked(t.Context(), empty, id.String()); err != nil || !revoked || len(entries(t, empty, "svid.revoke")) != 1 {
+	none := revocations(options(t, empty))
+	if revoked, err := none.IsRevoked(t.Context(), empty, id.String()); err != nil || !revoked || len(entries(t, empty, "svid.revoke")) != 1 {
 		t.Errorf("revoked in the store: %v, %v; audit entries: %s", revoked, err, entries(t, empty, "svid.revoke"))
 	}
 	_, err = i.Reinstate(t.Context(), admin, id.String())
 	fatal(t, err)
 	if _, fresh := enroll(t, i, identity.TokenRequest{Service: "web"}); o.Revocations.Revoked(id.String(), fresh) {
 		t.Error("the reinstatement was undone")
+	}
+}
+
+func TestRevocationsOfTheEarlierFileAreRestored(t *testing.T) {
+	const id = "spiffe://" + domain + "/admin/alice"
+	empty := memory(t)
+	o := options(t, empty)
+	data, err := proto.Marshal(&statev1.RevocationList{All: []*statev1.Revocation{{SpiffeId: id, RevokedMs: 1}}})
+	fatal(t, err)
+	fatal(t, os.WriteFile(filepath.Join(o.DataDir, "revocations.cache"), data, 0o600))
+	o = keeping(o, empty)
+	open(t, o)
+	if !o.Revocations.Revoked(id, nil) || len(entries(t, empty, "svid.revoke")) != 1 {
+		t.Error("the revocation is lost")
 	}
 }

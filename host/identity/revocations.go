@@ -5,21 +5,15 @@ import (
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/hex"
-	"errors"
-	"io/fs"
-	"maps"
-	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/state/rules"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/host/store/datadir"
 	"github.com/dodona-project/dodona/internal/revocation"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -39,9 +33,7 @@ func digest(spiffeID string) string {
 // Revocations is a host's in-memory copy of the revocation list. Its Issuer keeps it
 // current. It is safe for concurrent use.
 type Revocations struct {
-	cacheFile string
-	log       hclog.Logger
-	byDigest  atomic.Pointer[map[string]*statev1.Revocation]
+	byDigest atomic.Pointer[map[string]*statev1.Revocation]
 
 	mu        sync.Mutex // held during a reload
 	loaded    bool
@@ -49,22 +41,15 @@ type Revocations struct {
 	listeners []func()
 }
 
-// NewRevocations starts from the list cached in dataDir, so that a host which is still
-// waiting for its store enforces it too.
-func NewRevocations(dataDir string, log hclog.Logger) *Revocations {
-	r := &Revocations{cacheFile: filepath.Join(dataDir, "revocations.cache"), log: log}
-	var cached statev1.RevocationList
-	data, err := os.ReadFile(r.cacheFile)
-	if err == nil {
-		err = proto.Unmarshal(data, &cached)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		log.Warn("cannot read the cached revocation list", "file", r.cacheFile, "error", err)
-	}
+// NewRevocations starts from the host's copy, so that a host which is still waiting for its
+// store enforces the list too.
+func NewRevocations(kept *rules.Copy) *Revocations {
 	all := map[string]*statev1.Revocation{}
-	for _, entry := range cached.GetAll() {
+	for _, rule := range kept.Below(revokedPrefix) {
+		entry := parseRevocation(store.Record{Value: rule.Value})
 		all[digest(entry.GetSpiffeId())] = entry
 	}
+	r := new(Revocations)
 	r.byDigest.Store(&all)
 	return r
 }
@@ -91,15 +76,14 @@ func (r *Revocations) lookup(spiffeID string) *statev1.Revocation {
 // refreshRevocations reloads the list if it has changed. On error the previous list
 // stays in force.
 func (i *Issuer) refreshRevocations(ctx context.Context) error {
-	notify, lost, err := i.o.Revocations.reload(ctx, i.o.Store)
+	notify, err := i.o.Revocations.reload(ctx, i.o.Store)
 	for _, f := range notify {
 		f()
 	}
-	return errors.Join(err, i.restoreRevocations(ctx, lost))
+	return err
 }
 
-// reload keeps and returns the entries that the store has lost. No operation deletes one.
-func (r *Revocations) reload(ctx context.Context, st store.Store) (notify []func(), lost []*statev1.Revocation, err error) {
+func (r *Revocations) reload(ctx context.Context, st store.Store) (notify []func(), err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var head store.Record
@@ -113,28 +97,11 @@ func (r *Revocations) reload(ctx context.Context, st store.Store) (notify []func
 		return err
 	})
 	if err != nil || all == nil {
-		return nil, nil, err
+		return nil, err
 	}
-	for member, known := range *r.byDigest.Load() {
-		if revocationSupersedes(known, all[member]) {
-			all[member], lost = known, append(lost, known)
-		}
-	}
-	r.loaded, r.version = len(lost) == 0, head.Version // reload until they are restored
-	if before := r.byDigest.Swap(&all); len(*before)+len(all) > 0 {
-		r.saveCache(all)
-	}
-	return slices.Clone(r.listeners), lost, nil
-}
-
-func (r *Revocations) saveCache(all map[string]*statev1.Revocation) {
-	data, err := proto.Marshal(&statev1.RevocationList{All: slices.Collect(maps.Values(all))})
-	if err == nil {
-		err = datadir.WriteFile(r.cacheFile, data)
-	}
-	if err != nil {
-		r.log.Warn("cannot cache the revocation list", "file", r.cacheFile, "error", err)
-	}
+	r.loaded, r.version = true, head.Version
+	r.byDigest.Store(&all)
+	return slices.Clone(r.listeners), nil
 }
 
 func loadRevocations(tx store.ReadTx) (map[string]*statev1.Revocation, error) {
@@ -182,11 +149,13 @@ func revokesToken(r *statev1.Revocation, token *statev1.Token) bool {
 	return inForce(r) || r != nil && token.GetCreatedMs() <= r.GetRevokedMs()
 }
 
-// IsRevoked reports whether a SPIFFE ID is revoked and has not been reinstated.
-func IsRevoked(ctx context.Context, st store.Store, spiffeID string) (revoked bool, err error) {
+// IsRevoked reports whether a SPIFFE ID is revoked, for a stopped host: its store may have been
+// restored, and lack a revocation that this list has.
+func (r *Revocations) IsRevoked(ctx context.Context, st store.Store, spiffeID string) (revoked bool, err error) {
 	err = st.View(ctx, func(tx store.ReadTx) error {
-		r, err := loadRevocation(tx, spiffeID)
-		revoked = inForce(r)
+		stored, err := loadRevocation(tx, spiffeID)
+		known := r.lookup(spiffeID)
+		revoked = inForce(stored) || inForce(known) && known.GetRevokedMs() > stored.GetRevokedMs()
 		return err
 	})
 	return revoked, err

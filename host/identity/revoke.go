@@ -44,7 +44,7 @@ func (i *Issuer) Revoke(ctx context.Context, actor, name, reason string) (*donav
 			SpiffeId: id, RevokedMs: max(tx.Now().UnixMilli(), previous.GetRevokedMs()+1),
 			RevokedBy: actor, Reason: reason, CutoffUnix: previous.GetCutoffUnix(),
 		}
-		return next, i.saveRevocation(tx, next, audit.Entry{Kind: "svid.revoke", Actor: actor, Detail: map[string]string{"spiffe_id": id, "reason": reason}})
+		return next, saveRevocation(tx, i.o.Audit, next, audit.Entry{Kind: "svid.revoke", Actor: actor, Detail: map[string]string{"spiffe_id": id, "reason": reason}})
 	})
 }
 
@@ -57,7 +57,7 @@ func (i *Issuer) Reinstate(ctx context.Context, actor, name string) (*donav1.Ide
 		}
 		r.SpiffeId, r.Reinstated = id, true
 		r.CutoffUnix = max(i.o.Wall().Unix(), r.GetCutoffUnix()) + 1
-		return r, i.saveRevocation(tx, r, audit.Entry{Kind: "svid.reinstate", Actor: actor, Detail: map[string]string{"spiffe_id": id}})
+		return r, saveRevocation(tx, i.o.Audit, r, audit.Entry{Kind: "svid.reinstate", Actor: actor, Detail: map[string]string{"spiffe_id": id}})
 	})
 }
 
@@ -86,7 +86,7 @@ func (i *Issuer) changeRevocation(ctx context.Context, name string, change func(
 	return info, i.refreshRevocations(ctx)
 }
 
-func (i *Issuer) saveRevocation(tx store.Tx, r *statev1.Revocation, entry audit.Entry) error {
+func saveRevocation(tx store.Tx, log *audit.Log, r *statev1.Revocation, entry audit.Entry) error {
 	member := digest(r.GetSpiffeId())
 	for _, key := range []string{revokedPrefix + member, revocationsKey} {
 		if err := store.Save(tx, key, r); err != nil {
@@ -96,7 +96,7 @@ func (i *Issuer) saveRevocation(tx store.Tx, r *statev1.Revocation, entry audit.
 	if err := tx.IndexPut(revokedIndex, member, uint64(r.GetRevokedMs())); err != nil {
 		return err
 	}
-	return i.o.Audit.Append(tx, audit.HostChain, entry)
+	return log.Append(tx, audit.HostChain, entry)
 }
 
 // fullID expands a path to a SPIFFE ID. A path must have one of Dodona's own forms, so

@@ -10,7 +10,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/state/cluster"
+	"github.com/dodona-project/dodona/host/internal/state/rules"
+	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	"github.com/dodona-project/dodona/host/internal/testing/testwait"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
@@ -29,6 +33,22 @@ func enroll(t *testing.T, i *identity.Issuer, req identity.TokenRequest) (identi
 	return s.ID, issued(t, s)
 }
 
+// revocations returns the list with which a host starts.
+func revocations(o identity.Options) *identity.Revocations {
+	return identity.NewRevocations(identity.OpenRules(o.DataDir, o.Logger))
+}
+
+// keeping returns the options of a host that keeps a copy of the revocations in a store.
+func keeping(o identity.Options, st store.Store) identity.Options {
+	kept := identity.OpenRules(o.DataDir, o.Logger)
+	keeper := rules.New(rules.Options{
+		Store: st, Copy: kept, Kinds: rules.Kinds{identity.RevocationRules(o.Audit), identity.TokenRules(o.Audit)}, HostID: o.HostID,
+		Cluster: cluster.New(cluster.Options{Store: st, Audit: o.Audit, TrustDomain: domain}), Alarms: new(alarm.Set), Logger: o.Logger,
+	})
+	o.Store, o.Revocations = audit.Guard(keeper.Store()), identity.NewRevocations(kept)
+	return o
+}
+
 // silentStore loses every change notification.
 type silentStore struct{ store.Store }
 
@@ -40,7 +60,7 @@ func TestRevocationReachesEveryHostWithinFiveSeconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := options(t, memory(t))
 		revoker := open(t, o)
-		o.Store, o.Revocations = silentStore{o.Store}, identity.NewRevocations(o.DataDir, o.Logger)
+		o.Store, o.Revocations = silentStore{o.Store}, revocations(o)
 		follow(t, open(t, o))
 		id, stolen := enroll(t, revoker, identity.TokenRequest{Path: "admin/alice"})
 		synctest.Wait()
@@ -57,7 +77,7 @@ func TestRevokeAndReinstate(t *testing.T) {
 	ctx, st := t.Context(), memory(t)
 	o := options(t, st)
 	lagging := open(t, o) // a second host that receives no notifications
-	o.Revocations = identity.NewRevocations(o.DataDir, o.Logger)
+	o = keeping(o, st)
 	i, list := open(t, o), o.Revocations
 	alice := identity.TokenRequest{Path: "admin/alice"}
 	bystander, bystanderCert := enroll(t, i, identity.TokenRequest{Path: "admin/alice2"})
@@ -80,7 +100,7 @@ func TestRevokeAndReinstate(t *testing.T) {
 		}
 		expectBlocked := func() {
 			t.Helper()
-			for _, l := range []*identity.Revocations{list, identity.NewRevocations(o.DataDir, o.Logger)} {
+			for _, l := range []*identity.Revocations{list, revocations(o)} {
 				if !l.Revoked(id.String(), stolen) || l.Revoked(bystander.String(), bystanderCert) {
 					t.Fatal("the list or its cache is wrong")
 				}
@@ -124,7 +144,7 @@ func TestRevokeForeignID(t *testing.T) {
 	const id = "spiffe://" + domain + "/ns/shop/sa/web"
 	o := options(t, memory(t))
 	i := open(t, o)
-	o.Revocations = identity.NewRevocations(t.TempDir(), o.Logger)
+	o.Revocations = revocations(o)
 	follow(t, open(t, o))
 	before, after := &x509.Certificate{NotBefore: time.Now()}, &x509.Certificate{NotBefore: time.Now().Add(time.Hour)}
 	_, err := i.Revoke(t.Context(), admin, id, "")

@@ -9,6 +9,7 @@ import (
 	"os"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/fsck"
 	"github.com/dodona-project/dodona/host/rollout"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
@@ -47,6 +48,7 @@ func (t Target) Restore(ctx context.Context, backup io.Reader) (Result, error) {
 				found, err = CheckArchive(ctx, s, t.DataDir)
 			}
 			found.Warnings = append(found.Warnings, rollout.RestoreWarnings(ctx, s)...)
+			found.Warnings = append(found.Warnings, fsck.RuleWarnings(ctx, s, t.DataDir)...)
 			return err
 		})
 	} else {

@@ -73,9 +73,23 @@ func parseNetwork(text string) (netip.Prefix, error) {
 	return prefix, nil
 }
 
-// With returns the table in which a region is replaced by next, or is deleted if that is nil. It
-// has no version until it is saved and loaded.
+// With is [Table.Replace] within the limits of the table.
 func (t *Table) With(name string, next *donav1.Region, now time.Time) (*Table, error) {
+	result, err := t.Replace(name, next, now)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(result.byName) > MaxRegions && len(result.byName) > len(t.byName):
+		return nil, refusal.New(refusal.Exhausted, "there are %d regions: the limit is %d", len(t.byName), MaxRegions)
+	case len(result.boundaries) > MaxBoundaries && len(result.boundaries) > len(t.boundaries):
+		return nil, refusal.New(refusal.Exhausted, "there are %d boundaries: the limit is %d", len(t.boundaries), MaxBoundaries)
+	}
+	return result, nil
+}
+
+// Replace returns the table in which a region is replaced by next, or is deleted if that is nil. It
+// has no version until it is saved and loaded.
+func (t *Table) Replace(name string, next *donav1.Region, now time.Time) (*Table, error) {
 	state := new(statev1.Regions)
 	if t != nil {
 		state = proto.CloneOf(t.state)
@@ -93,16 +107,7 @@ func (t *Table) With(name string, next *donav1.Region, now time.Time) (*Table, e
 		state.Regions = append(state.Regions, &statev1.RegionState{Region: next, BoundedMs: boundedMS})
 		slices.SortFunc(state.Regions, func(a, b *statev1.RegionState) int { return cmp.Compare(a.Region.Name, b.Region.Name) })
 	}
-	result, err := newTable(state)
-	switch {
-	case err != nil:
-		return nil, err
-	case len(result.byName) > MaxRegions:
-		return nil, refusal.New(refusal.Exhausted, "there are %d regions: the limit is %d", len(t.byName), MaxRegions)
-	case len(result.boundaries) > MaxBoundaries:
-		return nil, refusal.New(refusal.Exhausted, "there are %d boundaries: the limit is %d", len(t.boundaries), MaxBoundaries)
-	}
-	return result, nil
+	return newTable(state)
 }
 
 // Save stores a table, which gives the snapshot of every service a new version.

@@ -18,6 +18,7 @@ import (
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/domain/access"
 	"github.com/dodona-project/dodona/host/internal/domain/kubeauth"
+	"github.com/dodona-project/dodona/host/internal/state/rules"
 	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	"github.com/dodona-project/dodona/host/internal/wiring/loop"
 )
@@ -25,7 +26,8 @@ import (
 // Options configure a Manager.
 type Options struct {
 	Config     *config.Config
-	Alarms     *alarm.Set // optional
+	Alarms     *alarm.Set  // optional
+	Rules      *rules.Copy // required by OpenSource
 	Logger     hclog.Logger
 	Registerer prometheus.Registerer
 }
@@ -39,6 +41,7 @@ type Manager struct {
 	roles       *access.Mapping    // nil without identity.roles_file
 	accounts    *kubeauth.Verifier // nil without kubernetes.accounts_file
 	revocations *identity.Revocations
+	keeper      *rules.Keeper // nil in offline commands
 
 	source      api.Identity     // the host's SVID; nil without mTLS, or until it is issued
 	closeSource func() error     // nil unless source is external
@@ -48,6 +51,9 @@ type Manager struct {
 
 // New returns a Manager that has loaded nothing yet.
 func New(o Options) *Manager { return &Manager{o: o} }
+
+// SetKeeper makes revocations survive a loss of the store. Call it before OpenIssuer.
+func (m *Manager) SetKeeper(k *rules.Keeper) { m.keeper = k }
 
 // MTLS reports whether callers must authenticate.
 func (m *Manager) MTLS() bool { return !m.o.Config.Dev && !m.o.Config.Plaintext }

@@ -48,6 +48,9 @@ func (m *Manager) issuerOptions(st *hoststore.Handle) (o identity.Options, err e
 		TTL: c.SVIDTTL, MinTTL: c.SVIDMinTTL, HostKeys: c.HostKeys, Dev: c.Dev, Logger: m.o.Logger.Named("identity"), Registerer: m.o.Registerer,
 		OperatorTTL: c.OperatorTTL, HostSANs: c.SANs, Revocations: m.revocations, RenewGrace: c.RenewGrace, MappedToOperator: m.mappedToOperator,
 	}
+	if m.keeper != nil {
+		o.Store = audit.Guard(m.keeper.Store())
+	}
 	if m.self == nil {
 		o.External = m.source
 	}

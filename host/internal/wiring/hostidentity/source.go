@@ -16,7 +16,7 @@ import (
 // or the Workload API. After it succeeds, the caller must call Close.
 func (m *Manager) OpenSource() error {
 	reloads := newReloadCounter(m.o.Registerer)
-	m.revocations = identity.NewRevocations(m.o.Config.DataDir, m.o.Logger.Named("identity"))
+	m.revocations = identity.NewRevocations(m.o.Rules)
 	if !m.MTLS() {
 		return nil
 	}

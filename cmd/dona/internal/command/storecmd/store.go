@@ -54,6 +54,7 @@ func adoptCommand(a *cliapp.App) *cobra.Command {
 		Example: "  dona store adopt --reason 'Redis disk failed, no backup available'",
 		Long: `A foreign store is missing, has lost data, or is not the one that the host last used. You must
 recreate any missing flags, policies and rollouts, so recover the data instead if you can.
+The hosts restore regions, residency policies, sharing lists and revocations from their copies.
 Clients keep their previous configuration until you run "dona store release". Run this
 against any one host that shares the store; the others follow. The caller and the reason
 are recorded in the audit log. If no host accepts connections, stop one and run "dona-host
@@ -69,8 +70,7 @@ adopt" on its machine.`,
 			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
 				return cliapp.CallAndPrint(c, "adoption", c.Admin.AdoptStore, &donav1.AdoptStoreRequest{Reason: reason}, func(h *donav1.HostStatus) []string {
 					return slices.Concat([]string{"adopted the store with its current contents",
-						"warning: repeat every token revocation that is newer than this data",
-						"clients get no updates until you restore the configuration and run dona store release"},
+							"clients get no updates until you restore the configuration and run dona store release"},
 						a.Style().Findings(nil, h.GetWarnings()), []string{""}, a.Style().Host(h))
 				})
 			})
@@ -293,10 +293,10 @@ func releaseCommand(a *cliapp.App) *cobra.Command {
 		Short:   "Confirm the store's contents after an adoption or a restore",
 		Example: "  dona apply -f services/ && dona store release --reason 'restored from Git'",
 		Long: `After "dona store adopt", clients keep the configuration that they had and get no updates.
-Restore your flags, policies, weights, ingress and sharing rules, pool configuration and
-revocations first, and set every rolled-back variant that still runs to 0%. This command
-then publishes the store's contents on all hosts. It is audited, and does nothing if
-nothing is waiting for it.
+Restore your flags, policies, weights, ingress rules and pool configuration first, and set
+every rolled-back variant that still runs to 0%. This command then publishes the store's
+contents on all hosts. It lists the rules that the hosts restored from their copies, or warns
+that no copy survived. It is audited, and does nothing if nothing is waiting for it.
 
 After "dona store restore", clients do get the configuration, but no instance is stopped
 and no variant that was already running is rolled out until you run this command.`,
