@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/dodona-project/dodona/plugins/restrict"
 	"github.com/dodona-project/dodona/plugins/watchdog"
 	"github.com/dodona-project/dodona/sdk/plugin"
 	"github.com/dodona-project/dodona/sdk/plugin/wire"
@@ -14,18 +13,15 @@ import (
 // its built-in plugins; the second one names it.
 const builtinArg = "__dona-plugin"
 
-// Dispatch turns this process into a built-in plugin, the watchdog, or the process that
-// restricts a program, when the host started it as one, and then never returns. Otherwise it only keeps
+// Dispatch turns this process into a built-in plugin or the watchdog
+// when the host started it as one, and then never returns. Otherwise it only keeps
 // descriptors that the process inherited from its plugins.
 // It has to be the first statement of main of a program that makes a Host:
 // nothing may be opened, listened on or printed before it.
 func Dispatch(builtins []*plugin.Plugin) {
-	if len(os.Args) < 2 || (os.Args[1] != builtinArg && os.Args[1] != watchdog.Arg && os.Args[1] != restrict.Arg) {
+	if len(os.Args) < 2 || (os.Args[1] != builtinArg && os.Args[1] != watchdog.Arg) {
 		keepInherited()
 		return
-	}
-	if os.Args[1] == restrict.Arg { // it passes its environment on, and a script gets no cookie
-		restrict.Main()
 	}
 	if os.Getenv(wire.CookieKey) != wire.CookieValue {
 		fmt.Fprintf(os.Stderr, "%s is an internal argument that the host uses to start plugins\n", os.Args[1])

@@ -2,7 +2,7 @@
 // Landlock. In restricted mode, the program also gets no new privileges, a lower priority, resource
 // limits and minimal file system access. Restrictions must be applied between fork and exec, so
 // package runner and the exec built-ins start the host's own executable with [Arg].
-// plugins.Dispatch then calls [Main], which restricts itself and executes the program.
+// That process restricts itself while this package is initialized, and executes the program.
 //
 // This contains faulty or compromised programs. It does not restrict network access, or
 // protect against others who can act as the host's user.
@@ -45,7 +45,7 @@ type Rules struct {
 	AddressSpace uint64   `json:"address_space,omitempty"` // most bytes that are mapped; 0 = as the host
 }
 
-// ImageFD is where Main expects the image's descriptor.
+// ImageFD is where the process expects the image's descriptor.
 const ImageFD = 4
 
 // Args are the arguments of a process that becomes a program with the arguments
@@ -58,8 +58,15 @@ func (r Rules) Args(argv []string) []string {
 	return append([]string{argv[0], Arg, string(text)}, argv...)
 }
 
-// Main is the process: it never returns.
-func Main() {
+// Waiting for main would initialize all of the host's packages for each run of a script.
+func init() {
+	if len(os.Args) > 1 && os.Args[1] == Arg {
+		execute()
+	}
+}
+
+// execute is the process: it never returns.
+func execute() {
 	var r Rules
 	err := r.parse(os.Args[2:])
 	if err == nil {

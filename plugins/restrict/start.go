@@ -15,7 +15,7 @@ import (
 const reportWait = 10 * time.Second
 
 // Start is cmd.Start for a program that is not restricted, but has hidden files. exe is a program
-// that calls [Main]. It returns the same error as cmd.Start if the system cannot execute cmd.Path.
+// that imports this package. It returns the same error as cmd.Start if the system cannot execute cmd.Path.
 func (r Rules) Start(cmd *exec.Cmd, exe string) error {
 	report, sink, err := os.Pipe()
 	if err != nil {
