@@ -40,7 +40,7 @@ type Config struct {
 	ControlPlane    ControlPlane
 	MemoryLimit     int64  // bytes; 0 = GOMEMLIMIT, or none
 	DebugSocket     string // where pprof is served; empty = nowhere
-	Environment     string // that workers and checkers have to be of; empty = any
+	Environment     string // that workers and checkers have to be of; empty = that of the first one
 	Store           string // "embedded", or a URL that Redis is parsed from
 	Redis           redistarget.Target
 	RedisReplicas   int // that hard writes wait for
@@ -206,7 +206,7 @@ func Settings() []Setting {
 			Help: "directory with the host's cert.pem, key.pem and bundle.pem, reloaded on change; ignored with --dev",
 			set:  text(func(c *Config) *string { return &c.IdentityDir })},
 		{Key: "environment", Flag: "environment", Default: "",
-			Help: "environment required of workers and checkers (first path segment of their SPIFFE IDs); any if unset",
+			Help: "environment required of workers and checkers (first path segment of their SPIFFE IDs); if unset, that of the first one",
 			set: func(c *Config, v string) error {
 				if err := limits.OptionalName(v); err != nil {
 					return err
