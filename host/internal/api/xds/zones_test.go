@@ -33,3 +33,19 @@ func TestZonePlanIsTheFirstPriority(t *testing.T) {
 		}
 	}
 }
+
+func TestRegionPlanIgnoresZones(t *testing.T) {
+	c := translate(parse(t, &donav1.ConfigSnapshot{}, `service: "web"
+		endpoints {id: "1" address: "127.0.0.1:80" variant: "v1" region: "west" zone: "a" lb_weight: 100}
+		endpoints {id: "2" address: "127.0.0.2:80" variant: "v1" region: "central" zone: "a" lb_weight: 100}
+		plan {algorithm: ALGORITHM_LEAST_CONNECTIONS region_plans {zone: "central" group_weights {key: "central" value: 1}}}`))
+	var got []any
+	for _, l := range c.assignment("web/v1", "v1", "central", false).Endpoints {
+		for _, e := range l.LbEndpoints {
+			got = append(got, l.Priority, ipOf(e))
+		}
+	}
+	if !c.byRegion || fmt.Sprint(got) != "[0 127.0.0.2 1 127.0.0.1]" {
+		t.Errorf("got the priorities %v", got)
+	}
+}

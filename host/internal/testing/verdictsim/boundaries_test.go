@@ -25,7 +25,12 @@ var (
 )
 
 // layout has the regions of the endpoints, and those of the proxies, which have equal traffic.
-type layout struct{ stable, canary, callers []string }
+type layout struct {
+	stable, canary, callers []string
+
+	local     bool // the default strategy applies; otherwise calls spread over the regions, as with any other
+	unbounded bool // no region is in a boundary
+}
 
 func canaryInEU(callers ...string) *layout {
 	return &layout{stable: everywhere, canary: []string{"eu"}, callers: callers}
@@ -42,11 +47,15 @@ func (s *simulation) applyLayout() {
 	if s.layout == nil {
 		return
 	}
-	for _, name := range []string{"eu", "ch"} {
+	for _, name := range everywhere {
+		region := &donav1.Region{Name: name}
+		if name != "us" && !s.layout.unbounded {
+			region.Boundary = name
+		}
 		must(s.t, s.store.Update(s.t.Context(), store.Hard, func(tx store.Tx) error {
 			table, err := regions.Load(tx)
 			must(s.t, err)
-			table, err = table.With(name, &donav1.Region{Name: name, Boundary: name}, tx.Now())
+			table, err = table.With(name, region, tx.Now())
 			must(s.t, err)
 			return table.Save(tx)
 		}))
@@ -55,6 +64,9 @@ func (s *simulation) applyLayout() {
 	s.runIn(canary, s.layout.canary...)
 	s.stopEndpoint(stable)
 	s.stopEndpoint(canary)
+	if s.layout.local {
+		s.runPlanner()
+	}
 }
 
 func (s *simulation) runIn(variant string, regions ...string) {
