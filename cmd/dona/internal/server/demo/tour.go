@@ -20,6 +20,7 @@ import (
 const (
 	flagPercent = 25
 
+	evenStrategy   = "round-robin"
 	tourStrategy   = "priority"
 	strategyConfig = `{"tiers": [["` + usRegion + `"]]}`
 	tourProbe      = "http"
@@ -75,7 +76,6 @@ func (t *tour) callServices(ctx context.Context) error {
 		return err
 	}
 	t.story.check(everyHopVerified(b))
-	t.firstOrders = b
 
 	source, err := svidfile.Open(t.path("id-"+front), svidfile.Options{})
 	if err != nil {
@@ -134,22 +134,34 @@ func need(ok bool, format string, args ...any) error {
 // chooseStrategy makes every service prefer the US, which the boundary must overrule for EU callers.
 func (t *tour) chooseStrategy(ctx context.Context) error {
 	t.story.chapter("3. Plugins balance the load, check health and evaluate releases, each in its own process")
+	// By default, the US orders would already stay in the US.
+	if err := t.setStrategy(ctx, payments, evenStrategy, "{}"); err != nil {
+		return err
+	}
+	before, err := t.orderBatch(ctx, usRegion)
+	if err != nil {
+		return err
+	}
 	t.story.tell("$ dona policy set SERVICE --strategy %s --strategy-config '%s'", tourStrategy, strategyConfig)
 	for _, name := range chain {
-		if _, err := t.dona(ctx, "policy set "+name+" --strategy "+tourStrategy+" --strategy-config", strategyConfig); err != nil {
-			return err
-		}
-		_, err := t.awaitStatus(ctx, name, "the plan of "+name, func(r *donav1.StatusReply) error {
-			return need(r.GetConfig().GetPlan().GetStrategy() == tourStrategy, "it has another plan: %s", r.GetPlanNote())
-		})
-		if err != nil {
+		if err := t.setStrategy(ctx, name, tourStrategy, strategyConfig); err != nil {
 			return err
 		}
 	}
 	b, err := t.orderBatch(ctx, usRegion)
 	if err == nil {
-		t.story.check(strategyApplied(t.firstOrders, b))
+		t.story.check(strategyApplied(before, b))
 	}
+	return err
+}
+
+func (t *tour) setStrategy(ctx context.Context, name, strategy, config string) error {
+	if _, err := t.dona(ctx, "policy set "+name+" --strategy "+strategy+" --strategy-config", config); err != nil {
+		return err
+	}
+	_, err := t.awaitStatus(ctx, name, "the plan of "+name, func(r *donav1.StatusReply) error {
+		return need(r.GetConfig().GetPlan().GetStrategy() == strategy, "it has another plan: %s", r.GetPlanNote())
+	})
 	return err
 }
 

@@ -49,7 +49,7 @@ func flagReachedSome(eu, us batch) Claim {
 func strategyApplied(before, after batch) Claim {
 	local := where{service: payments, region: usRegion}
 	was, is := before.ordersFrom(usRegion, local), after.ordersFrom(usRegion, local)
-	return after.claim(is == after.sent && was < is, "strategy: %s in %s now gets %d of %d US orders; it got %d before", payments, usRegion, is, after.sent, was)
+	return after.claim(is == after.sent && was < is, "strategy: %s in %s now gets %d of %d US orders; with %s it got %d", payments, usRegion, is, after.sent, evenStrategy, was)
 }
 
 func probeEjected(b batch) Claim {

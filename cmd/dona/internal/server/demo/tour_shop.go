@@ -44,8 +44,7 @@ type tour struct {
 	edges     map[string]*edgeClient // by region
 	closers   []func()
 
-	auditFrom   time.Time // the first whole second with the boundary
-	firstOrders batch     // placed before a strategy was chosen
+	auditFrom time.Time // the first whole second with the boundary
 }
 
 // An instance is a process that runs ServeInstance.
