@@ -101,6 +101,7 @@ func (s *Service) startFromDisk(applyStale func()) {
 		s.useStale()
 		s.open()
 	}
+	s.calls.Starting.Store(false)
 	s.tell()
 }
 

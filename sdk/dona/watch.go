@@ -102,6 +102,7 @@ func (s *Service) follow(ctx context.Context, h *host, start *startup) {
 		}
 		start.Lock()
 		start.hostFailed(h, err)
+		s.calls.Starting.Store(s.client.cache.enabled() && start.ended.Err() == nil)
 		s.lost(fmt.Errorf("host %s: %w", h.address, err))
 		start.Unlock()
 		if isDenial(err) {

@@ -4,13 +4,19 @@ import (
 	"context"
 	"net"
 	"net/http"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/interop/grpc_testing"
+	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/reason/reasontest"
+	"github.com/dodona-project/dodona/internal/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/donagrpc"
@@ -68,4 +74,43 @@ func TestFirstHTTPCallOutlastsAnOutdatedCache(t *testing.T) {
 		}
 		_ = resp.Body.Close()
 	})
+}
+
+func TestFirstGRPCCallWaitsForTheDiskCache(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cache := dona.WithCacheDir(t.TempDir())
+		n := donatest.NewNetwork(t, donatest.Canary(1), cache)
+		systest.Must(t, n.Client.Close())
+		serveSlowly(t, n, "canary-0", 0)
+		var dials atomic.Int32 // the first host refuses, and the second is silent
+		client, err := dona.Dial(t.Context(), "a:1,b:1", cache, dona.WithDialer(func(ctx context.Context, address string) (net.Conn, error) {
+			if dials.Add(1) > 1 {
+				<-ctx.Done()
+			}
+			return n.Dial(ctx, address)
+		}))
+		systest.Must(t, err)
+		defer func() { _ = client.Close() }()
+		_, _, err = ask(t.Context(), connect(t, client, donagrpc.Config{}, grpc.WithContextDialer(n.Dial)))
+		systest.Must(t, err)
+	})
+}
+
+type denyingHost struct {
+	donav1.UnimplementedControlPlaneServer
+}
+
+func (denyingHost) WatchConfig(*donav1.WatchConfigRequest, donav1.ControlPlane_WatchConfigServer) error {
+	return reasontest.Error(codes.PermissionDenied, reason.NotShared, "not shared")
+}
+
+func TestDeniedCallerDoesNotWaitForReadiness(t *testing.T) {
+	client, err := dona.Dial(t.Context(), serveOnLoopback(t, func(s *grpc.Server) { donav1.RegisterControlPlaneServer(s, denyingHost{}) }))
+	systest.Must(t, err)
+	defer func() { _ = client.Close() }()
+	ctx, cancel := context.WithTimeout(t.Context(), systest.Patience)
+	defer cancel()
+	if _, _, err := ask(ctx, connect(t, client, donagrpc.Config{}), grpc.WaitForReady(true)); status.Code(err) != codes.PermissionDenied {
+		t.Errorf("got %v", err)
+	}
 }

@@ -2,6 +2,7 @@ package donagrpc
 
 import (
 	"context"
+	"errors"
 
 	"google.golang.org/grpc/attributes"
 	"google.golang.org/grpc/resolver"
@@ -57,10 +58,12 @@ func (w *watcher) run(ctx context.Context) {
 }
 
 func (w *watcher) tell() {
+	// Read in this order, because a snapshot is stored before Starting is cleared.
+	failed := w.route.service.Status().Problem != nil && !w.route.calls.Starting.Load()
 	endpoints, err := w.route.service.Endpoints()
-	if err != nil {
+	if err != nil && !errors.As(err, new(*dona.DeniedError)) { // the picker returns a denial
 		// Before the first snapshot calls wait, until an attempt to get it failed.
-		if w.route.service.Status().Problem != nil {
+		if failed {
 			w.cc.ReportError(err)
 		}
 		return

@@ -65,6 +65,8 @@ type Set struct {
 
 	// Denied closes all streams, because the caller has lost its access to the service.
 	Denied atomic.Bool
+	// Starting means that an attempt to get the first snapshot has failed, but the disk cache may still apply.
+	Starting atomic.Bool
 	// Restricted means that a residency policy or a boundary applies to every call.
 	Restricted atomic.Bool
 }
