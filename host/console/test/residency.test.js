@@ -76,8 +76,9 @@ step("shows calls that are not chained yet, as the auditor's page does", async (
   await startVariant("web", "v1", (_, response) => response.end());
   await post("ControlPlane/SetServicePolicy", { service: "web", cross_boundary: true });
   await callFrom("eu-west", 12);
-  await callFrom("zurich", 3);
   await callFrom("us-east", 5);
+  await setRegion("zurich", "ch", "127.0.0.0/8"); // or its callers' address would point into eu
+  await callFrom("zurich", 3);
   await page.reload();
   await sees("3 by exception", card("Calls between regions"));
   await sees("Inside by declaration only", card("Calls"));
