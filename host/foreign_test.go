@@ -207,6 +207,17 @@ func TestARecoveredStoreNeedsNoAdoption(t *testing.T) {
 	}
 }
 
+func TestTheStoreCanBeChosenAfterInit(t *testing.T) {
+	t.Parallel()
+	flags, admin := initCluster(t, map[string]string{"data-dir": filepath.Join(t.TempDir(), "data")})
+	flags["store"] = "redis://" + redistest.Start(t, redistest.Safe...).Addr
+	client := start(t, flags).adminClient(admin)
+	testwait.Eventually(t, func() error {
+		_, err := client.CheckStore(t.Context(), &donav1.CheckStoreRequest{}) // fails on a foreign store
+		return err
+	})
+}
+
 func TestANewClusterRejectsARedisThatIsNotDurable(t *testing.T) {
 	t.Parallel()
 	open := func(server *redistest.Server, dev string) error {

@@ -45,7 +45,7 @@ type OperatorRequest struct {
 // host is running, it calls it; replacing a key then fails with store.ErrRefused.
 func IssueOperator(ctx context.Context, c *config.Config, req OperatorRequest, log hclog.Logger) (o *Operator, err error) {
 	ctx = store.WithPriority(ctx, store.Critical)
-	s, err := hoststore.Open(c, log.Named("store"), func(err error) { log.Error("the store closed after a fatal error", "error", err) })
+	s, err := hoststore.OpenOffline(c, log.Named("store"), func(err error) { log.Error("the store closed after a fatal error", "error", err) })
 	if err != nil {
 		if errors.Is(err, store.ErrRefused) && !req.NewAuthority && !req.NewAttestation {
 			if address := runningAddress(c.DataDir); address != "" {
@@ -115,7 +115,7 @@ func AdoptStore(ctx context.Context, c *config.Config, reason string, log hclog.
 	if _, err := os.Stat(c.DataDir); err != nil && c.Store == "embedded" { // opening it would create a store
 		return nil, fmt.Errorf("%w; pass the host's --config or --data-dir", err)
 	}
-	s, err := hoststore.Open(c, log, nil)
+	s, err := hoststore.OpenOffline(c, log, nil)
 	if err != nil {
 		return nil, err
 	}

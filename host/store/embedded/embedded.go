@@ -63,8 +63,12 @@ type Options struct {
 	// Relist is how often each Watch fires without a change. 0 means 30 s.
 	Relist time.Duration
 
-	// Recognize makes the directory remember its store, and compares the file with that.
+	// Recognize compares the file with the store that the directory remembers, if any, and
+	// keeps that memory current.
 	Recognize bool
+
+	// Remember makes a directory that remembers no store remember this one.
+	Remember bool
 
 	// Used means that a host has run in the directory, so a missing file is a
 	// loss even if the directory remembers no store.
@@ -120,7 +124,8 @@ func Open(dir string, o Options) (*Store, error) {
 			Format: f.format, Kept: newest(st), First: st.revision + 1, Adoption: f.adoption},
 		foreign: f.whyForeign(),
 	}
-	if o.Recognize && b.foreign == "" {
+	remembers := o.Remember || f.known.Store != ""
+	if remembers && b.foreign == "" {
 		b.log, b.known = o.Logger, f.identity()
 		b.remember()
 	}

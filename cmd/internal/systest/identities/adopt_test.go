@@ -18,9 +18,7 @@ func TestAdoptWithoutARunningHost(t *testing.T) {
 	server := redistest.Start(t, redistest.Safe...)
 	h := newSecuredHost(t)
 	h.Env = []string{"DONA_STORE=redis://" + server.Addr}
-	for _, name := range []string{"store.db", "store.id"} { // so that the host creates a cluster
-		systest.Must(t, os.Remove(filepath.Join(h.DataDir, name)))
-	}
+	systest.Must(t, os.Remove(filepath.Join(h.DataDir, "store.db")))
 	expect := func(code int, want string, run func(...string) (string, int), args ...string) {
 		t.Helper()
 		if out, got := run(args...); got != code || !strings.Contains(out, want) {

@@ -95,6 +95,9 @@ func TestBitFlips(t *testing.T) {
 	systest.Long(t)
 	h := systest.NewHost(t)
 	name, good := writeDataFile(t, h)
+	idFile := filepath.Join(h.DataDir, "store.id") // put back with the data, which is otherwise an older copy
+	id, err := os.ReadFile(idFile)
+	systest.Must(t, err)
 	used := len(bytes.TrimRight(good, "\x00")) // the end of the file is unused
 	rng := rand.New(rand.NewPCG(3, 5))
 	rejected := 0
@@ -112,6 +115,7 @@ func TestBitFlips(t *testing.T) {
 		bad := bytes.Clone(good)
 		bad[bit/8] ^= 1 << (bit % 8)
 		systest.Must(t, os.WriteFile(name, bad, 0o600))
+		systest.Must(t, os.WriteFile(idFile, id, 0o600))
 		logged := len(h.Output())
 		h.Launch()
 		systest.Until(t, "the host to serve or exit", func() bool { return h.Serving() || h.PID() == 0 })

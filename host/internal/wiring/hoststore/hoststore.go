@@ -30,9 +30,19 @@ import (
 // Open opens the configured store. fatal is called if the embedded store closes itself
 // after a disk failure.
 func Open(c *config.Config, log hclog.Logger, fatal func(error)) (store.Store, error) {
+	return open(c, log, fatal, true)
+}
+
+// OpenOffline is Open for a command that runs instead of the host. It does not tie a new directory
+// to the embedded store, so an operator can still choose Redis between init and the first start.
+func OpenOffline(c *config.Config, log hclog.Logger, fatal func(error)) (store.Store, error) {
+	return open(c, log, fatal, false)
+}
+
+func open(c *config.Config, log hclog.Logger, fatal func(error), serving bool) (store.Store, error) {
 	if c.Store == "embedded" {
 		_, noID := os.Lstat(filepath.Join(c.DataDir, hostIDFile))
-		s, err := embedded.Open(c.DataDir, embedded.Options{Logger: log, Fatal: fatal, Recognize: true, Used: noID == nil})
+		s, err := embedded.Open(c.DataDir, embedded.Options{Logger: log, Fatal: fatal, Recognize: true, Remember: serving, Used: noID == nil})
 		if err != nil {
 			return nil, err
 		}
