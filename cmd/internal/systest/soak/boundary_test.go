@@ -20,7 +20,8 @@ import (
 func (s scenario) hasBoundary() bool { return s.seed/100_000%2 == 1 }
 
 // regionCommands are forced, because a fault may have left a service without an endpoint in eu.
-var regionCommands = []string{"region set eu --boundary europe --force", "region set us --force"}
+// The boundary comes last, or the instance in us would be unplaced meanwhile.
+var regionCommands = []string{"region set us --force", "region set eu --boundary europe --force"}
 
 // localRegion is the region that the callers and the site declare.
 func (d *deployment) localRegion() string {
