@@ -62,7 +62,8 @@ func expectDirect(t *testing.T, base http.RoundTripper, eu, elsewhere *countingS
 			_ = resp.Body.Close()
 		}
 		isNamed := errors.As(err, new(*dona.RequestError)) && strings.Contains(err.Error(), "TransportConfig.Base") && strings.Contains(err.Error(), named)
-		if named == "" && err != nil || named != "" && !isNamed {
+		succeeded := named == "" && err == nil
+		if !succeeded && (named == "" || !isNamed) {
 			t.Fatalf("got %v, want an error that names %q", err, named)
 		}
 	}
