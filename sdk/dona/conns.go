@@ -62,7 +62,8 @@ func connect(address string, o *options) (*host, error) {
 }
 
 func newConn(address string, o *options) (*link.Pool, error) {
-	return link.NewPool(address, link.Options{Credentials: o.credentials, Dialer: o.dialer})
+	// A host places a caller without a region by its address, which must not be a forward proxy's.
+	return link.NewPool(address, link.Options{Credentials: o.credentials, Dialer: o.dialer, Direct: o.callerRegion == ""})
 }
 
 // api returns a host's control plane once it is connected, with less patience when there

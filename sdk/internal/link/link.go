@@ -50,6 +50,8 @@ type Options struct {
 	Credentials credentials.TransportCredentials
 	// Dialer replaces how connections are opened; nil = by TCP.
 	Dialer func(context.Context, string) (net.Conn, error)
+	// Direct ignores a forward proxy in the environment.
+	Direct bool
 }
 
 // New makes the connection to host:port. It is opened when it is first waited for.
@@ -68,9 +70,11 @@ func New(address string, o Options) (*grpc.ClientConn, error) {
 		}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxFrame)),
 		grpc.WithDisableServiceConfig(),
-		grpc.WithNoProxy(), // a host places a caller by its address, which must not be a forward proxy's
 		grpc.WithIdleTimeout(0),
 		grpc.WithResolvers(dnsBuilder{}),
+	}
+	if o.Direct {
+		opts = append(opts, grpc.WithNoProxy())
 	}
 	target := "dns:///" + address
 	if o.Dialer != nil {
