@@ -5,7 +5,6 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/residency"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -179,14 +179,8 @@ func (p *regionPlan) execute(ctx context.Context, reply *donav1.ApplyReply) (err
 
 // reportUnconfirmed names the flags that an effect requires. A preview only warns.
 func (p *regionPlan) reportUnconfirmed(given boundaries.Options, effect *donav1.RegionChange) {
-	var harms, flags []string
-	if !(boundaries.Options{Force: true, ReleaseCallers: given.ReleaseCallers}).Allow(effect) {
-		harms, flags = append(harms, "release callers"), append(flags, "--release-callers")
-	}
-	if !(boundaries.Options{Force: given.Force, ReleaseCallers: true}).Allow(effect) {
-		harms, flags = append(harms, "interrupt traffic"), append(flags, "--force")
-	}
-	text := "the change would " + strings.Join(harms, " and ") + "; fix what is listed, or apply with " + strings.Join(flags, " and ")
+	harm, flags := residency.Unconfirmed(effect, given.Force, given.ReleaseCallers)
+	text := "the change would " + harm + "; fix what is listed, or apply with " + flags
 	if p.dryRun {
 		p.result.Warnings = append(p.result.Warnings, text)
 	} else {

@@ -37,8 +37,8 @@ type Options struct {
 
 // Allow reports whether a change with this effect may be applied.
 func (o Options) Allow(effect *donav1.RegionChange) bool {
-	confirmed := o.ReleaseCallers || len(effect.ReleasedCallers) == 0
-	return confirmed && (o.Force || !disrupts(effect))
+	harm, _ := residency.Unconfirmed(effect, o.Force, o.ReleaseCallers)
+	return harm == ""
 }
 
 // An Edit changes one region.
@@ -48,12 +48,8 @@ type Edit struct {
 	result func(*regions.Table) (*donav1.Region, error)
 }
 
-// Define returns the edit that gives a region exactly this boundary and these networks.
-func Define(r *donav1.Region) Edit {
-	return merge(&donav1.SetRegionRequest{Name: r.GetName(), Boundary: new(r.GetBoundary()), Networks: r.GetNetworks(), ClearNetworks: len(r.GetNetworks()) == 0})
-}
-
-func merge(req *donav1.SetRegionRequest) Edit {
+// Merge returns the edit that changes only what a request sets. It ignores the request's options.
+func Merge(req *donav1.SetRegionRequest) Edit {
 	return Edit{req.Name, func(t *regions.Table) (*donav1.Region, error) { return t.Merge(req) }}
 }
 
@@ -72,7 +68,7 @@ func Remove(name string) Edit {
 
 // Set creates or changes a region.
 func (e Editor) Set(ctx context.Context, actor string, req *donav1.SetRegionRequest) (*donav1.RegionChange, error) {
-	return e.Change(ctx, actor, Options{req.Force, req.ReleaseCallers, req.DryRun}, merge(req))
+	return e.Change(ctx, actor, Options{req.Force, req.ReleaseCallers, req.DryRun}, Merge(req))
 }
 
 // Delete deletes a region.
@@ -204,10 +200,6 @@ func checkHosts(tx store.ReadTx) error {
 	return refusal.New(refusal.Precondition, "regions require every host to run 0.9.0 or later; upgrade %s first", strings.Join(older, ", "))
 }
 
-func disrupts(c *donav1.RegionChange) bool {
-	return len(c.LostServices)+len(c.LostIngresses)+len(c.ExcludedEndpoints) > 0
-}
-
 func entry(actor, name string, c *donav1.RegionChange) audit.Entry {
 	e := audit.Entry{Kind: residency.KindRegionSet, Actor: actor, Detail: map[string]string{
 		"region":            name,
@@ -222,7 +214,7 @@ func entry(actor, name string, c *donav1.RegionChange) audit.Entry {
 	if c.Previous == nil {
 		e.Detail["created"] = "true"
 	}
-	if disrupts(c) || len(c.ReleasedCallers) > 0 {
+	if !(Options{}).Allow(c) {
 		e.Detail["forced"] = "true"
 	}
 	return e

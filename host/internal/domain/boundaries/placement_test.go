@@ -140,8 +140,8 @@ func TestSeveralRegionsChangeTogether(t *testing.T) {
 		change := func(edits ...boundaries.Edit) string {
 			return describe(c.editor.Change(c.t.Context(), "admin", boundaries.Options{}, edits...))
 		}
-		central := boundaries.Define(&donav1.Region{Name: "eu-central", Boundary: "eu"})
-		west := boundaries.Define(&donav1.Region{Name: "eu-west", Boundary: "eu"})
+		central := boundaries.Merge(&donav1.SetRegionRequest{Name: "eu-central", Boundary: new("eu")})
+		west := boundaries.Merge(&donav1.SetRegionRequest{Name: "eu-west", Boundary: new("eu")})
 		c.equal(change(central), "applied: false\n1 orders in eu-west () lose pay")
 		c.equal(change(central, west), "applied: true")
 		c.equal(change(central, west), "applied: true")

@@ -11,6 +11,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/residency"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -151,20 +152,13 @@ func (f *changeFlags) report(a *cliapp.App, change *donav1.RegionChange) error {
 	if err := a.Print(change, func() []string { return a.Style().RegionChange(change) }); err != nil {
 		return err
 	}
-	var harms, flags []string
-	if len(change.ReleasedCallers) > 0 && !f.release {
-		harms, flags = append(harms, "release callers"), append(flags, "--release-callers")
-	}
-	disrupts := len(change.LostServices)+len(change.LostIngresses)+len(change.ExcludedEndpoints) > 0
-	if disrupts && !f.force {
-		harms, flags = append(harms, "interrupt traffic"), append(flags, "--force")
-	}
-	wouldApply := f.dryRun && len(harms) == 0
+	harm, flags := residency.Unconfirmed(change, f.force, f.release)
+	wouldApply := f.dryRun && harm == ""
 	if change.Applied || wouldApply {
 		return nil
 	}
 	refused := &cliapp.Error{Exit: cliapp.ExitRefused, Kind: "REFUSED",
-		Message: "nothing was changed, because this would " + strings.Join(harms, " and ") + "; fix what is listed, or use " + strings.Join(flags, " and ")}
+		Message: "nothing was changed, because this would " + harm + "; fix what is listed, or use " + flags}
 	if a.JSON {
 		refused.Kind = cliapp.KindReported
 	}

@@ -70,7 +70,7 @@ adopt" on its machine.`,
 			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
 				return cliapp.CallAndPrint(c, "adoption", c.Admin.AdoptStore, &donav1.AdoptStoreRequest{Reason: reason}, func(h *donav1.HostStatus) []string {
 					return slices.Concat([]string{"adopted the store with its current contents",
-							"clients get no updates until you restore the configuration and run dona store release"},
+						"clients get no updates until you restore the configuration and run dona store release"},
 						a.Style().Findings(nil, h.GetWarnings()), []string{""}, a.Style().Host(h))
 				})
 			})
