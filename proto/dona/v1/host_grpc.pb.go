@@ -108,7 +108,7 @@ type HostAdminClient interface {
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: the reason is missing, exceeds 4 KiB or has control characters.
-	// - FAILED_PRECONDITION: the store is embedded or is not foreign.
+	// - FAILED_PRECONDITION: the store is not foreign.
 	// - UNAVAILABLE: reason `store`: the store is unreachable; nothing was adopted.
 	//
 	// Durability: durable.
@@ -525,7 +525,7 @@ type HostAdminServer interface {
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: the reason is missing, exceeds 4 KiB or has control characters.
-	// - FAILED_PRECONDITION: the store is embedded or is not foreign.
+	// - FAILED_PRECONDITION: the store is not foreign.
 	// - UNAVAILABLE: reason `store`: the store is unreachable; nothing was adopted.
 	//
 	// Durability: durable.

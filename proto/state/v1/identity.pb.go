@@ -498,7 +498,7 @@ func (x *Revocation) GetCutoffUnix() int64 {
 	return 0
 }
 
-// The file revocations.cache in a host's data directory.
+// The file revocations.cache, which hosts read but do not write.
 type RevocationList struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	All           []*Revocation          `protobuf:"bytes,1,rep,name=all,proto3" json:"all,omitempty"`

@@ -28,7 +28,6 @@ func TestStockXDSClient(t *testing.T) {
 	for _, region := range regions {
 		servers[region] = s.serveGRPC("v1", region)
 	}
-	s.spreadCalls("web")
 	program := s.Checkout(".cache/systest/xds-client-boundaries")
 	build := exec.Command("go", "build", "-C", "../cli/testdata/xds", "-buildvcs=false", "-ldflags=-s -w", "-o", program, ".")
 	if out, err := build.CombinedOutput(); err != nil {
@@ -37,6 +36,8 @@ func TestStockXDSClient(t *testing.T) {
 	s.Background("agent", "dona svid agent --identity '' --bootstrap %s --ca-file %s --socket run/agent.sock --out %s",
 		s.cluster.Hosts[0].Bootstrap, s.cluster.Bundle, s.identity("shop")).WaitForOutput("/svc/shop")
 	eu, us := s.startXDSClient(program, euWest), s.startXDSClient(program, usEast)
+	eu.awaitOnly(euWest)
+	s.spreadCalls("web")
 	eu.await(euWest, euCentral)
 	us.await(usEast)
 
