@@ -88,7 +88,8 @@ func (l *layout) hideLinks(dir string, depth int) error {
 		return nil
 	}
 	for _, entry := range entries {
-		switch path := filepath.Join(dir, entry.Name()); {
+		path := filepath.Join(dir, entry.Name())
+		switch {
 		case entry.Type() == fs.ModeSymlink:
 			err = errors.Join(err, l.hide(path, depth-1))
 		case entry.IsDir():

@@ -285,7 +285,8 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 	if have != nil && version < have.Version() {
 		return false, fmt.Errorf("version %d is lower than %d from %s: %w", version, have.Version(), s.held.where, errBehind)
 	}
-	if have != nil && version == have.Version() && version > 0 && !s.held.isOtherView(next) {
+	sameVersion := have != nil && version == have.Version() && version > 0
+	if sameVersion && !s.held.isOtherView(next) {
 		if next.Checksum() != have.Checksum() {
 			return false, fmt.Errorf("version %d has checksum %x, but the copy from %s has %x: two hosts disagree about one version",
 				version, next.Checksum(), s.held.where, have.Checksum())

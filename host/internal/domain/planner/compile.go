@@ -126,7 +126,8 @@ func (p *planner) update(ctx context.Context, scope string, h *history) (again t
 	}
 	next := &statev1.PlanState{Plan: proto.CloneOf(plan), Strategy: in.Strategy, Note: "accepted from " + in.Strategy}
 	next.Plan.Strategy, next.Plan.RegionPlans = in.Strategy, in.regionPlans(plan, previous)
-	if soon := spill.Refresh(h.candidates); len(next.Plan.RegionPlans) > 0 {
+	if len(next.Plan.RegionPlans) > 0 {
+		soon := spill.Refresh(h.candidates)
 		refresh = min(cmp.Or(refresh, soon), soon)
 	}
 	if err := p.save(ctx, scope, claim, next, want.encode(), refresh); err != nil {
