@@ -33,6 +33,16 @@ func (r *releases) usedFrom(region string) (variants []string) {
 	return variants
 }
 
+func (r *releases) defineRegion(name, boundary string) {
+	r.update(func(tx store.Tx) error {
+		table, err := regions.Load(tx)
+		r.must(err)
+		table, err = table.With(name, &donav1.Region{Name: name, Boundary: boundary}, tx.Now())
+		r.must(err)
+		return table.Save(tx)
+	})
+}
+
 // leave ends the leases of the endpoints VARIANT@REGION.
 func (r *releases) leave(arg string, expired bool) {
 	variant, region, _ := strings.Cut(arg, "@")
@@ -60,15 +70,11 @@ func (r *releases) runBoundaries(verb, arg string) bool {
 	}
 	first, rest, _ := strings.Cut(arg, " ")
 	switch verb {
+	case "region":
+		r.defineRegion(arg, "")
 	case "boundary": // NAME REGION...
 		for region := range strings.FieldsSeq(rest) {
-			r.update(func(tx store.Tx) error {
-				table, err := regions.Load(tx)
-				r.must(err)
-				table, err = table.With(region, &donav1.Region{Name: region, Boundary: first}, tx.Now())
-				r.must(err)
-				return table.Save(tx)
-			})
+			r.defineRegion(region, first)
 		}
 	case "policy":
 		req := &donav1.SetServicePolicyRequest{Service: svc, CrossBoundary: new(arg == "cross-boundary"), LastResort: new(false)}
@@ -115,7 +121,7 @@ func (r *releases) runBoundaries(verb, arg string) bool {
 
 // The last resort is off in these scripts, so that it hides no empty boundary.
 const (
-	bounded = "boundary eu west central; policy bounded; "
+	bounded = "region us; boundary eu west central; policy bounded; "
 	// Automatic rollouts have steps of 25% and 100%, which pass without requests.
 	automatic = bounded + "checked ; up v1@west v1@us; "
 )

@@ -36,7 +36,8 @@ func TestErrorsHaveAReason(t *testing.T) {
 		reason.StoreUnusable:    {audited(store.ErrForeign), audited(store.ErrReadOnly)},
 		"audit":                 {audited(unconfirmed), audited(context.DeadlineExceeded)},
 		"store":                 {errHeld},
-		"":                      {ErrRevoked, unconfirmed},
+		reason.Revoked:          {ErrRevoked},
+		"":                      {unconfirmed},
 	} {
 		for _, err := range errs {
 			sent := status.Convert(rpcstatus.FromError(hclog.NewNullLogger(), "method", err))
