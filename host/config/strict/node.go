@@ -27,7 +27,7 @@ func (v Value) NotEmpty(keys ...string) {
 	}
 	for pair := range slices.Chunk(v.node.Content, 2) {
 		if key := pair[0]; slices.Contains(keys, key.Value) && yamldoc.IsNull(pair[1]) {
-			v.r.add(key.Line, key.Column, v.child(key.Value).path, "is empty; give it a value, or remove the key to turn it off")
+			v.r.add(key.Line, key.Column, v.child(key.Value).path, "is empty; give it a value, or remove the key")
 		}
 	}
 }

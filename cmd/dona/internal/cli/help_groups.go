@@ -83,6 +83,11 @@ var flagGroups = map[string][]helpGroup{
 		{"Release", "file before skip-checks no-fallback"},
 		{"Waiting", "exit-on-approval max-wait"},
 	},
+	"dona apply": {
+		{"Files", "file exclude reason expected-revision"},
+		{"Confirmations", "prune enable force release-callers"},
+		{"Rollouts", "wait supersede retry dry-run run"},
+	},
 	"dona rollout start": {
 		{"Rollout", "canary stable watch supersede retry dry-run run"},
 		stepFlags, gateFlags, thresholdFlags, checkFlags, checkTimingFlags,

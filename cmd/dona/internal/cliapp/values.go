@@ -51,6 +51,9 @@ func ParseSeconds(text string) (uint32, error) {
 
 // CheckRegions checks the values of --region.
 func CheckRegions(regions []string) error {
+	if regions != nil && len(regions) == 0 { // as from an unset variable; it must not mean every region
+		return Usagef("--region must not be empty")
+	}
 	for _, region := range regions {
 		if err := limits.Name(region); err != nil {
 			return Usagef("--region %v", err)

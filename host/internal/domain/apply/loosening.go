@@ -17,15 +17,14 @@ func (p *plan) keepRules(stored, desired *spec) {
 		return
 	}
 	var kept []string
-	// Without prune, compare keeps the settings that are omitted as a whole.
-	if p.prune && desired.residency == nil && stored.residency != nil {
+	if desired.residency == nil && stored.residency != nil {
 		desired.residency, kept = stored.residency, append(kept, "policy.residency")
 	}
 	switch {
 	case stored.sharing == nil:
-	case desired.sharing == nil && p.prune:
+	case desired.sharing == nil:
 		desired.sharing, kept = stored.sharing, append(kept, "sharing")
-	case desired.sharing != nil && p.omitsRegions(stored.sharing.AllowedRegions, desired.sharing.AllowedRegions, "sharing"):
+	case p.omitsRegions(stored.sharing.AllowedRegions, desired.sharing.AllowedRegions, "sharing"):
 		desired.sharing = proto.CloneOf(desired.sharing)
 		desired.sharing.AllowedRegions, kept = stored.sharing.AllowedRegions, append(kept, "sharing.allowed_regions")
 	}
@@ -34,7 +33,7 @@ func (p *plan) keepRules(stored, desired *spec) {
 		path := "ingress." + old.Host + old.PathPrefix
 		i := slices.IndexFunc(desired.ingress, func(r *donav1.Ingress) bool { return r.GetHost() == old.Host && r.GetPathPrefix() == old.PathPrefix })
 		switch {
-		case i < 0 && p.prune && len(old.AllowedRegions) > 0: // a wider rule could get its requests
+		case i < 0 && len(old.AllowedRegions) > 0: // a wider rule could get its requests
 			desired.ingress, kept = append(desired.ingress, old), append(kept, path)
 		case i >= 0 && p.omitsRegions(old.AllowedRegions, desired.ingress[i].AllowedRegions, "ingress", strconv.Itoa(i)):
 			desired.ingress[i], kept = old, append(kept, path+".allowed_regions")
