@@ -13,7 +13,7 @@ var (
 	flagKeys     = "flag rollout_percent rollout_variant disabled rules rules_sha256 type default_variant definition_sha256 server_only"
 	rolloutKeys  = "id step percent from_percent requests errors missing check value bound cause verified reason config_version canary stable plugin plugin_version plugin_digest detail deferred advisory"
 	endpointKeys = "endpoint_id variant region reason"
-	regionKeys   = "region boundary networks created previous_boundary previous_networks forced"
+	regionKeys   = "region boundary networks created previous_boundary previous_networks forced reason"
 	pluginKeys   = "plugin_kind name version digest generation reason exit stderr_sha256 key_id"
 )
 
@@ -81,7 +81,7 @@ var kinds = func() map[string][]string {
 		"service.apply":      "changed reason",
 		"service.delete":     "complete reason",
 		"apitoken.create":    "token_id name role services not_after_ms server_flags",
-		"apitoken.revoke":    "token_id name",
+		"apitoken.revoke":    "token_id name reason",
 		"deployment.start":   "id release_id strategy state reason",
 		"deployment.end":     "id release_id strategy state reason",
 		"ingress.set":        "host path_prefix allowed_regions",
@@ -92,7 +92,7 @@ var kinds = func() map[string][]string {
 		"svid.revoke":        "spiffe_id reason",
 		"svid.reinstate":     "spiffe_id",
 		"token.create":       "token_id uses spiffe_id not_after_ms",
-		"token.revoke":       "token_id",
+		"token.revoke":       "token_id reason",
 		"ca.rollover":        "step key_id",
 		"pool.config":        "revision",
 		"pool.routing":       "name enabled",
