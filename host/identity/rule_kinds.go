@@ -52,7 +52,7 @@ func revocationRule(r *statev1.Revocation) ([]*rules.Rule, error) {
 // RevocationRules lets the hosts keep a copy of the revoked and reinstated identities.
 func RevocationRules(log *audit.Log) rules.Kind {
 	return rules.Kind{
-		Key: revokedPrefix + "*", Permanent: true,
+		Key: revokedPrefix + "*", Permanent: true, Revokes: true,
 		Subjects: func(tx store.ReadTx) (digests []string, err error) {
 			entries, err := tx.Scan(revokedIndex, 0, store.MaxScore, 0)
 			for _, e := range entries {
@@ -83,13 +83,13 @@ func RevocationRules(log *audit.Log) rules.Kind {
 // those expire.
 func TokenRules(log *audit.Log) rules.Kind {
 	return rules.Kind{
-		Key: tokenKey("*"),
-		Expires: func(record store.Record) time.Time {
+		Key: tokenKey("*"), Index: tokenIndex, Revokes: true,
+		Lifetime: func(record store.Record) (created, expires time.Time) {
 			var token statev1.Token
 			if proto.Unmarshal(record.Value, &token) != nil || token.ExpiresMs == 0 {
-				return time.Time{}
+				return created, expires
 			}
-			return time.UnixMilli(token.ExpiresMs)
+			return time.UnixMilli(token.CreatedMs), time.UnixMilli(token.ExpiresMs)
 		},
 		Restore: func(tx store.Tx, actor, id string, _ []*rules.Rule) error {
 			if err := removeToken(tx, id); err != nil {

@@ -44,6 +44,8 @@ func newBank(s *shop) bank {
 	s.dona("policy set archive --region eu-west,us-east")
 	s.dona("share set vault --consumer teller --consumer blog")
 	s.dona("share set news --consumer teller")
+	s.dona("ingress set news news.example.org")
+	s.dona("flag set news key --percent 10 --variant v1")
 	s.Sh("umask 077; dona token create ci --role admin >token")
 	s.identity("blog")
 	s.identity("teller")
@@ -57,6 +59,8 @@ func (b bank) changeRules() {
 	b.dona("policy set rates --cross-boundary=false")
 	b.dona("policy set archive --region eu-west")
 	b.dona("share clear news")
+	b.dona("ingress set news news.example.org --region eu-west")
+	b.dona("flag set news key --server-only")
 	b.dona("token revoke", strings.Split(b.Read("token"), "_")[1])
 	b.dona("svid revoke svc/thief")
 	b.dona("share set vault --consumer teller")
@@ -199,9 +203,14 @@ func TestRulesAfterARestore(t *testing.T) {
 	b.awaitEndpoints()
 	b.expectRules() // clients get a restored store's routes before its release
 	for _, out := range []string{restored, b.Sh("dona store release")} {
-		b.expectPrinted(out, "is revoked", "it applies: calls to rates may not cross boundaries", "the other rules that apply from their copies (2)")
+		b.expectPrinted(out, "is revoked", "it applies: calls to rates may not cross boundaries", "the other rules that apply from their copies (4)")
 	}
+	b.expectPrinted(b.dona("ingress list"), euWest)
+	b.expectPrinted(b.dona("export news"), "server_only: true")
 	b.expectPrinted(host.Output(), "restored it from this host's copy", "svc/thief is revoked")
+	if strings.Contains(host.Output(), "cannot restore a rule") {
+		t.Errorf("a rule has no audit entry:\n%s", host.Output())
+	}
 	b.Sh("dona store check")
 
 	host.Kill()

@@ -14,13 +14,13 @@ import (
 // TokenRules lets the hosts remember which API tokens were revoked, until those expire.
 func TokenRules(log *audit.Log) rules.Kind {
 	return rules.Kind{
-		Key: tokenKey("*"),
-		Expires: func(record store.Record) time.Time {
+		Key: tokenKey("*"), Index: tokenIndex, Revokes: true,
+		Lifetime: func(record store.Record) (created, expires time.Time) {
 			var state statev1.ApiTokenState
 			if proto.Unmarshal(record.Value, &state) != nil || state.Token == nil {
-				return time.Time{}
+				return created, expires
 			}
-			return time.Unix(state.Token.ExpiresUnix, 0)
+			return time.Unix(state.Token.CreatedUnix, 0), time.Unix(state.Token.ExpiresUnix, 0)
 		},
 		Restore: func(tx store.Tx, actor, id string, _ []*rules.Rule) error {
 			if err := remove(tx, id); err != nil {

@@ -17,6 +17,8 @@ func All(plane *service.Plane, log *audit.Log) rules.Kinds {
 		boundaries.RegionRules(log),
 		plane.ResidencyRules(),
 		plane.SharingRules(),
+		plane.IngressRules(),
+		plane.ServerOnlyRules(),
 		identity.RevocationRules(log),
 		identity.TokenRules(log),
 		access.TokenRules(log),

@@ -34,7 +34,7 @@ func (n *Node) RecordAdoption(ctx context.Context) error {
 		if err := store.Save(tx, adoptedKey, &statev1.Adopted{Generation: a.Generation, Held: true}); err != nil {
 			return err
 		}
-		if err := store.Save(tx, restoredKey, &statev1.Restored{SinceMs: tx.Now().UnixMilli()}); err != nil {
+		if err := saveRestore(tx, false); err != nil {
 			return err
 		}
 		return n.o.Audit.Append(tx, audit.HostChain, audit.Entry{Kind: "store.adopt", Actor: a.Actor, Detail: map[string]string{

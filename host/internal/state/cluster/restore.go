@@ -40,7 +40,7 @@ func loadRestored(tx store.ReadTx) (*statev1.Restored, error) {
 // RecordRestore notes that the store's data comes from a backup, until Release.
 func (n *Node) RecordRestore(ctx context.Context) error {
 	return n.store.Update(ctx, store.Hard, func(tx store.Tx) error {
-		return store.Save(tx, restoredKey, &statev1.Restored{SinceMs: tx.Now().UnixMilli(), Unconfirmed: true})
+		return saveRestore(tx, true)
 	})
 }
 

@@ -30,6 +30,10 @@ const (
 
 	currentSaved = 30 * time.Second // how often the time alone is worth a write
 	hostKept     = 24 * time.Hour   // after another host was last seen
+
+	// notePrefix begins the keys of what a copy records about itself. The store has no such keys.
+	notePrefix    = prefix + "note/"
+	incompleteKey = notePrefix + "incomplete"
 )
 
 // A Copy is one host's copy of the rules. It is safe for concurrent use.
@@ -48,7 +52,8 @@ type Copy struct {
 }
 
 // OpenCopy reads the copy in a data directory, and writes nothing. Of a corrupt file, it keeps
-// the entries before the corruption, which are an earlier copy.
+// the entries before the corruption, which are an earlier copy. It then counts as incomplete until
+// it is next current.
 func OpenCopy(dataDir string, log hclog.Logger) *Copy {
 	c := &Copy{file: filepath.Join(dataDir, fileName), sets: map[string][]*Rule{}, unsaved: map[string]bool{}, hosts: map[string]int64{}}
 	data, err := os.ReadFile(c.file)
@@ -56,14 +61,16 @@ func OpenCopy(dataDir string, log hclog.Logger) *Copy {
 		c.size = int64(len(data))
 		err = c.decode(data)
 	}
+	clear(c.unsaved)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		log.Warn("cannot read all of the copy of the rules; completing it from the store", "file", c.file, "error", err)
+		c.size = 0 // the next save rewrites the file
+		c.setNote(incompleteKey, []byte{1})
 	}
-	clear(c.unsaved)
 	return c
 }
 
-var errCorrupt = errors.New("an entry is corrupt")
+var errCorrupt = errors.New("the file is truncated or corrupt")
 
 func (c *Copy) decode(data []byte) error {
 	for len(data) >= headerLen && binary.BigEndian.Uint64(data) != 0 {
@@ -82,8 +89,20 @@ func (c *Copy) decode(data []byte) error {
 		maps.Copy(c.hosts, entry.Hosts)
 		c.end += headerLen + length
 	}
+	if len(data) < headerLen || slices.Max(data) != 0 {
+		return errCorrupt
+	}
 	return nil
 }
+
+func (c *Copy) note(key string) []byte { return find(c.rules(key), "").GetValue() }
+
+func (c *Copy) setNote(key string, value []byte) {
+	latest := find(c.rules(key), "").GetChangedMs()
+	c.Add(key, []*Rule{newRule("", value, max(time.Now().UnixMilli(), latest+1))})
+}
+
+func (c *Copy) incomplete() bool { return len(c.note(incompleteKey)) > 0 }
 
 // Add keeps those of a record's rules that are at least as new as the copy's.
 func (c *Copy) Add(key string, rules []*Rule) {
@@ -136,6 +155,9 @@ func (c *Copy) current() (ms int64, hosts []string) {
 
 // setCurrent reports whether one of the hosts is new.
 func (c *Copy) setCurrent(hosts []string) (added bool) {
+	if c.incomplete() {
+		c.setNote(incompleteKey, nil)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.currentMS = time.Now().UnixMilli()

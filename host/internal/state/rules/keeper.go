@@ -28,8 +28,9 @@ const (
 	readBatch = 500
 	writers   = 64 // concurrent updates, which the store commits together
 
-	restoredAlarm = "store/rules-restored"
-	unsavedAlarm  = "store/rules-unsaved"
+	restoredAlarm   = "store/rules-restored"
+	incompleteAlarm = "store/rules-incomplete"
+	unsavedAlarm    = "store/rules-unsaved"
 )
 
 // Options configure a Keeper.
@@ -50,12 +51,17 @@ type Keeper struct {
 	compared atomic.Uint64 // the latest epoch whose lost rules have been written back
 	partial  atomic.Bool   // the copy may lack a rule that has no stamp yet
 	unsaved  atomic.Bool
+	listed   atomic.Bool  // the numerous records have been compared
+	counted  atomic.Int64 // when the tokens were last listed, in ms
 }
 
 // New returns a Keeper. It does not access the store.
 func New(o Options) *Keeper {
 	k := &Keeper{o: o, syncing: make(chan struct{}, 1)}
 	k.partial.Store(true)
+	if o.Copy.incomplete() {
+		o.Alarms.RaiseFor(incompleteAlarm, incompleteWarning, time.Hour)
+	}
 	return k
 }
 
@@ -87,7 +93,13 @@ func (k *Keeper) syncEpoch(ctx context.Context) error {
 	if k.compared.Load() == epoch {
 		return nil
 	}
+	if err := addEndedTokens(ctx, k.o.Store, k.o.Kinds, k.o.Copy); err != nil {
+		return err
+	}
 	keys, err := differing(ctx, k.o.Store, k.o.Copy)
+	if err == nil {
+		err = k.yieldToEarlierRelease(ctx, keys)
+	}
 	if err == nil {
 		err = k.reconcile(ctx, keys)
 	}
@@ -142,8 +154,9 @@ func (k *Keeper) poll(ctx context.Context, keys []string, all bool) (err error) 
 		return err
 	}
 	var more []string
+	listing := k.partial.Load()
 	switch {
-	case k.partial.Load():
+	case listing:
 		more, err = k.allKeys(ctx)
 		k.partial.Store(err != nil)
 	case all:
@@ -156,6 +169,9 @@ func (k *Keeper) poll(ctx context.Context, keys []string, all bool) (err error) 
 	slices.Sort(keys)
 	if err := k.reconcile(ctx, slices.Compact(keys)); err != nil {
 		return err
+	}
+	if listing {
+		k.listed.Store(true)
 	}
 	return k.noteProgress(ctx)
 }
@@ -193,7 +209,7 @@ func (k *Keeper) allKeys(ctx context.Context) (keys []string, err error) {
 			if !strings.Contains(kind.Key, "*") {
 				keys = append(keys, kind.Key)
 			}
-			if kind.Subjects == nil {
+			if kind.Subjects == nil || kind.Numerous && k.listed.Load() {
 				continue
 			}
 			subjects, err := kind.Subjects(tx)
@@ -201,7 +217,7 @@ func (k *Keeper) allKeys(ctx context.Context) (keys []string, err error) {
 				return err
 			}
 			for _, subject := range subjects {
-				keys = append(keys, strings.Replace(kind.Key, "*", subject, 1))
+				keys = append(keys, kind.key(subject))
 			}
 		}
 		return nil
@@ -319,7 +335,7 @@ func (k *Keeper) write(ctx context.Context, key string, recordOnly bool) error {
 	k.o.Copy.Add(key, c.rules)
 	for _, rule := range c.lost {
 		k.o.Logger.Warn("the store had lost a rule; restored it from this host's copy", "rule", k.o.Kinds.describe(key, rule))
-		k.o.Alarms.RaiseFor(restoredAlarm, "the store had lost changes of regions, residency, sharing or revocations; this host restored them from its copy, and its log lists them", time.Hour)
+		k.o.Alarms.RaiseFor(restoredAlarm, "the store had lost changes of rules or revocations; this host restored them from its copy, and its log lists them", time.Hour)
 	}
 	return nil
 }

@@ -64,14 +64,30 @@ type host struct {
 	keeper *rules.Keeper
 	node   *cluster.Node
 	alarms *alarm.Set
+
+	logged       atomic.Pointer[string]
+	corruptStore bool
+}
+
+func (h *host) Write(p []byte) (int, error) {
+	line := string(p)
+	h.logged.Store(&line)
+	return len(p), nil
 }
 
 func start(t testing.TB, st store.Store, dir string) *host {
 	raw := edit(t, st)
 	h := &host{alarms: new(alarm.Set), node: cluster.New(cluster.Options{Store: st, Shared: true, Audit: raw.log, HostID: filepath.Base(dir), TrustDomain: "example.org"})}
+	// The keeper logs an error only if it writes a rule without its audit entry.
+	logger := hclog.New(&hclog.LoggerOptions{Level: hclog.Error, Output: h})
+	t.Cleanup(func() {
+		if logged := h.logged.Load(); logged != nil && !h.corruptStore {
+			t.Error(*logged)
+		}
+	})
 	h.keeper = rules.New(rules.Options{
 		Store: st, Copy: rules.OpenCopy(dir, hclog.NewNullLogger()), Kinds: rulekinds.All(raw.plane, raw.log),
-		Cluster: h.node, HostID: filepath.Base(dir), Alarms: h.alarms, Logger: hclog.NewNullLogger(),
+		Cluster: h.node, HostID: filepath.Base(dir), Alarms: h.alarms, Logger: logger,
 	})
 	h.editor = edit(t, h.keeper.Store())
 	return h
@@ -318,7 +334,9 @@ func TestCorruptRecordsDoNotKeepARuleOut(t *testing.T) {
 	h.allow("fr")
 	h.share("pay", "orders")
 	must(t, recovered.Update(t.Context(), store.Hard, func(tx store.Tx) error { return tx.Put("svc/pay/head", []byte{0xff}) }))
-	start(t, recovered, dir).expect("allowed [fr] exceptions [] shared [orders] eu []")
+	h = start(t, recovered, dir)
+	h.corruptStore = true
+	h.expect("allowed [fr] exceptions [] shared [orders] eu []")
 }
 
 func TestUnsavedCopyRaisesAnAlarmAndIsRetried(t *testing.T) {

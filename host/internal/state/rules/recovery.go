@@ -25,7 +25,10 @@ const (
 	// recent is the age up to which a copy is not worth a warning.
 	recent = time.Minute
 
-	allRules = "regions, residency policies, sharing lists and revocations"
+	allRules = "regions, residency policies, sharing lists, ingress rules, server-only flags and revocations"
+
+	incompleteWarning = "this host's copy of the rules is incomplete, because " + fileName + " was truncated or corrupt; " +
+		"if the store has lost data too, check the " + allRules
 )
 
 func (k *Keeper) recovering(tx store.ReadTx) (bool, error) {
@@ -66,6 +69,9 @@ func (k *Keeper) noteProgress(ctx context.Context) error {
 			return cmp.Or(tx.IndexPut(comparedIndex, k.o.HostID, epoch), tx.IndexPut(currentIndex, k.o.HostID, uint64(currentMS)))
 		})
 	case !k.partial.Load():
+		if err := k.countTokens(ctx, epoch); err != nil {
+			return err
+		}
 		k.save(k.o.Copy.setCurrent(hosts))
 	}
 	return nil
@@ -167,10 +173,13 @@ func (k *Keeper) review(tx store.ReadTx) (warnings, missing []string, err error)
 			restored = append(restored, k.o.Kinds.describe(key, rule))
 		}
 	}
-	return summarize("no copy of the rules survived on the running hosts", currentMS, restored), missing, nil
+	return k.o.Copy.summarize("no copy of the rules survived on the running hosts", currentMS, restored), missing, nil
 }
 
-func summarize(noCopy string, currentMS int64, restored []string) (warnings []string) {
+func (c *Copy) summarize(noCopy string, currentMS int64, restored []string) (warnings []string) {
+	if c.incomplete() {
+		warnings = append(warnings, incompleteWarning)
+	}
 	switch current := time.UnixMilli(currentMS); {
 	case currentMS == 0:
 		warnings = append(warnings, noCopy+", so changes of "+allRules+" that this data lacks are lost; repeat them")
@@ -203,8 +212,11 @@ func (k *Keeper) Released(ctx context.Context) error {
 	})
 }
 
-// Preview is [Keeper.Review] for a stopped host. It changes nothing.
+// Preview is [Keeper.Review] for a stopped host. It writes nothing.
 func Preview(ctx context.Context, st store.Store, kinds Kinds, c *Copy) ([]string, error) {
+	if err := addEndedTokens(ctx, st, kinds, c); err != nil {
+		return nil, err
+	}
 	keys, err := differing(ctx, st, c)
 	if err != nil {
 		return nil, err
@@ -217,7 +229,7 @@ func Preview(ctx context.Context, st store.Store, kinds Kinds, c *Copy) ([]strin
 		}
 	}
 	currentMS, _ := c.current()
-	return summarize("no copy of the rules survived in "+c.file, currentMS, restored), err
+	return c.summarize("no copy of the rules survived in "+c.file, currentMS, restored), err
 }
 
 type filesKey struct{}
@@ -226,9 +238,10 @@ type filesKey struct{}
 // export, which can be older than the rules that the hosts have kept.
 func FromFiles(ctx context.Context) context.Context { return context.WithValue(ctx, filesKey{}, true) }
 
-// checkFiles rejects a change by which files would replace a kept rule in an adopted store.
-func (k *Keeper) checkFiles(ctx context.Context, tx store.ReadTx, key string, previous, changes []*Rule) error {
-	if ctx.Value(filesKey{}) == nil || !k.o.Cluster.Monitor.Held() {
+// checkRefill rejects a change by which files would replace a kept rule in an adopted store, or
+// by which a repeated command would drop a restriction.
+func (k *Keeper) checkRefill(ctx context.Context, tx store.ReadTx, key string, previous, changes []*Rule) error {
+	if !k.o.Cluster.Monitor.Held() {
 		return nil
 	}
 	_, othersMS, err := copies(tx, k.compared.Load())
@@ -236,10 +249,16 @@ func (k *Keeper) checkFiles(ctx context.Context, tx store.ReadTx, key string, pr
 	if err != nil || max(ownMS, othersMS) == 0 {
 		return err
 	}
+	kind, _ := k.o.Kinds.of(key)
 	for _, change := range changes {
-		if kept := find(previous, change.Name); kept != nil {
+		switch kept := find(previous, change.Name); {
+		case kept == nil, kind.Hides && len(change.Value) > 0:
+		case ctx.Value(filesKey{}) != nil:
 			return refusal.New(refusal.Precondition, "the files may be older than a rule that the hosts kept when the store was lost: %s; "+
-				"correct the files, or first change the rule with dona region, dona policy set or dona share", k.o.Kinds.describe(key, kept))
+				"correct the files, or first change the rule with its own command", k.o.Kinds.describe(key, kept))
+		case kind.Unrestricts != nil && kind.Unrestricts(kept, change):
+			return refusal.New(refusal.Precondition, "this would drop a restriction that the hosts kept when the store was lost: %s; "+
+				"name the regions, or delete the rule first", k.o.Kinds.describe(key, kept))
 		}
 	}
 	return nil

@@ -1,6 +1,7 @@
 // Package rules keeps each host's copy of the rules that limit what callers may reach: regions,
-// residency policies, sharing lists and revocations. When the store loses a change of one, by a
-// failover, a restore or an adoption, the hosts write it back before they read anything else.
+// residency policies, sharing lists, ingress rules, server-only flags and revocations. When the
+// store loses a change of one, by a failover, a restore or an adoption, the hosts write it back
+// before they read anything else.
 //
 // Beside each record with rules, the store has a stamp: the rules' values, and when each last
 // changed. The later change wins, whether it tightens, loosens or removes a rule. Package host
@@ -40,18 +41,31 @@ type Rule = statev1.Rule
 // A Kind describes one kind of record with rules.
 type Kind struct {
 	// Key is the records' key, with * for the subject if there are several, as in shared/*.
+	// With two, the subject is both parts, joined by a slash.
 	Key string
 	// Subjects lists the subjects that may have a record. Optional.
 	Subjects func(tx store.ReadTx) ([]string, error)
+	// Numerous says that the records are too many to read regularly. They are listed once per start.
+	Numerous bool
 
 	// Read returns the rules in a record, or store.ErrDamaged. It sets ChangedMs if the record has
 	// that time, which orders the rules that have no stamp.
 	Read func(record store.Record) ([]*Rule, error)
 	// Permanent says that no operation deletes such a record, so a missing one was lost.
 	Permanent bool
-	// Expires is set instead of Read for a token, whose only rule is that it stays deleted. It
-	// returns the zero time for a corrupt record.
-	Expires func(record store.Record) time.Time
+	// Hides says that the rule hides a record whose content is not kept. It waits for a missing
+	// record, and its removal is not restored, because the content may have changed before that.
+	Hides bool
+	// Revokes says that the rule applies even after a return to a release that keeps no copy.
+	Revokes bool
+	// Unrestricts reports whether a change drops a restriction by omitting it. Optional.
+	Unrestricts func(old, next *Rule) bool
+
+	// Lifetime is set instead of Read for a token, whose only rule is that it stays deleted. It
+	// returns zero times for a corrupt record.
+	Lifetime func(record store.Record) (created, expires time.Time)
+	// Index lists the tokens.
+	Index string
 
 	// Restore writes rules to the subject's record, and audits that. It writes the record even if
 	// it then fails, for example on a corrupt audit chain.
@@ -69,15 +83,34 @@ func (kinds Kinds) of(key string) (kind *Kind, subject string) {
 		if key == "" || key[0] != kinds[i].Key[0] {
 			continue
 		}
-		before, after, several := strings.Cut(kinds[i].Key, "*")
-		rest, hasPrefix := strings.CutPrefix(key, before)
-		subject, hasSuffix := strings.CutSuffix(rest, after)
-		wellFormed := several == (subject != "") && !strings.Contains(subject, "/")
-		if hasPrefix && hasSuffix && wellFormed {
+		if subject, ok := match(kinds[i].Key, key); ok {
 			return &kinds[i], subject
 		}
 	}
 	return nil, ""
+}
+
+// match allocates only for a key that matches.
+func match(pattern, key string) (subject string, ok bool) {
+	before, after, several := strings.Cut(pattern, "*")
+	rest, hasPrefix := strings.CutPrefix(key, before)
+	if !several || !hasPrefix {
+		return "", key == pattern
+	}
+	subject, _, _ = strings.Cut(rest, "/")
+	more, ok := match(after, rest[len(subject):])
+	if more != "" && ok {
+		return subject + "/" + more, subject != ""
+	}
+	return subject, ok && subject != ""
+}
+
+func (k *Kind) key(subject string) string {
+	key := k.Key
+	for part := range strings.SplitSeq(subject, "/") {
+		key = strings.Replace(key, "*", part, 1)
+	}
+	return key
 }
 
 func (kinds Kinds) describe(key string, rule *Rule) string {
@@ -99,9 +132,9 @@ func (k *Kind) read(record store.Record) ([]*Rule, error) {
 // its stamp was written by a host that keeps no copy, and so is later than the stamp.
 func (k *Kind) inForce(record store.Record, stamp []*Rule) (rules []*Rule, err error) {
 	switch {
-	case k.Expires != nil && record.Exists(), k.Permanent && !record.Exists():
+	case k.Lifetime != nil && record.Exists(), k.Permanent && !record.Exists():
 		return nil, nil
-	case k.Expires != nil:
+	case k.Lifetime != nil, k.Hides && !record.Exists():
 		return stamp, nil
 	}
 	found, err := k.read(record)
@@ -123,6 +156,7 @@ type comparison struct {
 	key   string
 	rules []*Rule // the newest of both
 	lost  []*Rule // those that the record does not enforce
+	found []*Rule // those that it does enforce
 	stale bool    // the stamp is not equal to rules
 }
 
@@ -143,13 +177,18 @@ func (kinds Kinds) compare(tx store.ReadTx, key string, copied []*Rule) (c compa
 		return c, corruption.Ignore(err)
 	}
 	copied = newest(stamp, copied)
-	tokenIsGone := kind.Expires != nil && !record.Exists()
+	c.found = stored
+	isGone := (kind.Lifetime != nil || kind.Hides) && !record.Exists()
 	for _, name := range names(stored, copied) {
 		rule, known := find(stored, name), find(copied, name)
 		order := cmp.Compare(known.GetChangedMs(), rule.GetChangedMs())
 		// Without a stamp, the rule's time is only a lower bound that an earlier backup can share.
 		if order > 0 || order == 0 && rule != find(stamp, name) {
-			if !sameValue(rule, known) && !tokenIsGone {
+			switch {
+			case sameValue(rule, known), isGone:
+			case kind.Hides && len(known.Value) == 0:
+				known = newRule(name, rule.Value, known.ChangedMs+1)
+			default:
 				c.lost = append(c.lost, known)
 			}
 			rule = known

@@ -85,7 +85,7 @@ type observedTx struct {
 }
 
 func (t *observedTx) Put(key string, value []byte) error {
-	if kind, _ := t.kinds.of(key); kind != nil && kind.Expires == nil {
+	if kind, _ := t.kinds.of(key); kind != nil && kind.Lifetime == nil {
 		if err := t.remember(key); err != nil {
 			return err
 		}
@@ -139,7 +139,7 @@ func (k *Keeper) stamp(ctx context.Context, tx store.Tx, before map[string]store
 		if len(changes) == 0 {
 			continue
 		}
-		if err := k.checkFiles(ctx, tx, key, previous, changes); err != nil {
+		if err := k.checkRefill(ctx, tx, key, previous, changes); err != nil {
 			return nil, err
 		}
 		changed[key] = newest(changes, previous)
@@ -158,15 +158,11 @@ func (k *Keeper) changes(tx store.ReadTx, key string, before store.Record) (prev
 		return nil, nil, err
 	}
 	now := time.Now()
-	if kind.Expires != nil {
+	if kind.Lifetime != nil {
 		if !before.Exists() || after.Exists() {
 			return nil, nil, nil
 		}
-		expires := kind.Expires(before)
-		if expires.IsZero() {
-			expires = now.Add(removalKept)
-		}
-		return nil, unexpired([]*Rule{{Value: []byte{1}, ChangedMs: now.UnixMilli(), ExpiresMs: expires.UnixMilli()}}), nil
+		return nil, kind.ended(before), nil
 	}
 	previous, err = kind.inForce(before, stamp)
 	if err != nil { // the change replaces a corrupt record
@@ -178,10 +174,15 @@ func (k *Keeper) changes(tx store.ReadTx, key string, before store.Record) (prev
 	}
 	for _, name := range names(found, previous) {
 		rule, old := find(found, name), find(previous, name)
-		if !sameValue(rule, old) {
-			latest := max(old.GetChangedMs(), find(k.o.Copy.rules(key), name).GetChangedMs())
-			changes = append(changes, newRule(name, rule.GetValue(), max(now.UnixMilli(), latest+1)))
+		if sameValue(rule, old) {
+			continue
 		}
+		latest := max(old.GetChangedMs(), find(k.o.Copy.rules(key), name).GetChangedMs())
+		change := newRule(name, rule.GetValue(), max(now.UnixMilli(), latest+1))
+		if kind.Hides && !after.Exists() { // a backup can bring the record back
+			change.Value = old.Value
+		}
+		changes = append(changes, change)
 	}
 	return previous, changes, nil
 }
