@@ -129,7 +129,7 @@ func TestAdoptedStoreIsWithheldUntilReleased(t *testing.T) {
 			t.Fatalf("release returned %v, %v, want %t", reply, err, want)
 		}
 	}
-	testwait.Until(t, "the restored configuration", func() bool { return prefixes() == "/new" && web.Status().Version > version })
+	testwait.Until(t, "the restored configuration", func() bool { return prefixes() == "/new/old" && web.Status().Version > version })
 	if h, err := otherAdmin.GetHost(ctx, &donav1.GetHostRequest{}); err != nil || strings.Contains(strings.Join(h.Alarms, "\n"), "release") {
 		t.Errorf("after the release the other host reports %v, %v", h, err)
 	}

@@ -166,7 +166,7 @@ func (r *rulesRun) replaceEmbedded(s step, replace func()) {
 	})
 }
 
-// loseStore makes the changes, loses them and recovers. The operator restores only the ingress
+// loseStore makes the changes, loses them and recovers. The operator repeats only the ingress
 // rules, so every restriction has to survive by itself. Running callers reject older snapshots,
 // which would hide a loss, so one starts again without its cache.
 func (r *rulesRun) loseStore(s step, lose func()) {

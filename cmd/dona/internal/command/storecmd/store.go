@@ -54,7 +54,7 @@ func adoptCommand(a *cliapp.App) *cobra.Command {
 		Example: "  dona store adopt --reason 'Redis disk failed, no backup available'",
 		Long: `A foreign store is missing, has lost data, or is not the one that the host last used. You must
 recreate any missing flags, policies and rollouts, so recover the data instead if you can.
-The hosts restore regions, residency policies, sharing lists and revocations from their copies.
+The hosts restore regions, residency, sharing, ingress rules and revocations from their copies.
 Clients keep their previous configuration until you run "dona store release". Run this
 against any one host that shares the store; the others follow. The caller and the reason
 are recorded in the audit log. If no host accepts connections, stop one and run "dona-host
