@@ -86,7 +86,7 @@ func (d *deployment) continueCheckAfterPromotion(caller version) {
 		d.dona("store release")
 	}
 	proxy := d.Address()
-	d.start(caller.program("dona"), "proxy", "--identity", d.Path("till"), "--service", "till", "--listen", proxy)
+	d.start(caller.program("dona"), "proxy", "--identity", d.Path("till"), "--service", "till", "--region", outside, "--listen", proxy)
 	awaitVariant(t, proxy, page("v2"))
 	if time.Now().Unix() >= d.tillRollout().GetAfterPromotion().GetUntilUnix() {
 		d.awaitEndOfCheck()

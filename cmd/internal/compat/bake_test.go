@@ -43,7 +43,7 @@ func (d *deployment) startBake() (proxy string) {
 	d.awaitEndpoints("blog", 1)
 	d.dona("rollout watch blog --variant v1")
 	proxy = d.Address()
-	d.start(released.program("dona"), "proxy", "--identity", d.Path("blog"), "--service", "blog", "--listen", proxy)
+	d.start(released.program("dona"), "proxy", "--identity", d.Path("blog"), "--service", "blog", "--region", outside, "--listen", proxy)
 	awaitVariant(t, proxy, page("v1"))
 	for range 10 { // a route is usual once the host has had reports of it in two different seconds
 		postComment(t, proxy)

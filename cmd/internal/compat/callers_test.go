@@ -20,7 +20,8 @@ import (
 // callsPerRound makes it practically certain that each of two endpoints gets a call.
 const callsPerRound = 40
 
-// Only the region inside is in a boundary. The other services of fill are in neither region.
+// Only the region inside is in a boundary. The other services of fill are in neither region. Their
+// callers declare outside, because one that cannot be placed gets no endpoint.
 const inside, outside = "ch", "sg"
 
 // regional is a deployment with the service pay in two regions, whose servers count their requests.

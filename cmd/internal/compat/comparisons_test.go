@@ -29,7 +29,7 @@ func (d *deployment) storeComparisons() (check func()) {
 	}
 	d.awaitEndpoints("pages", 4)
 	proxy := d.Address()
-	d.start(released.program("dona"), "proxy", "--identity", d.Path("pages"), "--service", "pages", "--sticky", "--listen", proxy)
+	d.start(released.program("dona"), "proxy", "--identity", d.Path("pages"), "--service", "pages", "--sticky", "--region", outside, "--listen", proxy)
 	systest.Within(t, patience, func() error {
 		_, err := browse(proxy, "navigate", nil)
 		return err

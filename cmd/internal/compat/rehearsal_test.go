@@ -38,7 +38,7 @@ func (d *deployment) storeRememberedPages() (check func()) {
 	d.awaitEndpoints("catalog", 3)
 	runner.Stop(patience)
 	address := d.Address()
-	proxy := start("proxy", "--service", "catalog", "--listen", address, "--trusted-proxy", "127.0.0.1")
+	proxy := start("proxy", "--service", "catalog", "--region", outside, "--listen", address, "--trusted-proxy", "127.0.0.1")
 	awaitVariant(t, address, "v1")
 	for visitor := range 4 {
 		request, err := http.NewRequest(http.MethodGet, "http://"+address+"/pricing", nil)

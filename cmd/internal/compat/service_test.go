@@ -81,7 +81,7 @@ func (d *deployment) startApp(v version, cache string, endpoints ...string) *app
 	d.t.Helper()
 	a := &app{d: d, address: d.Address()}
 	a.Process = d.start(v.program("app"), append([]string{
-		"-host", d.address, "-listen", a.address, "-identity", d.Path("checkout"), "-cache", d.Path(cache),
+		"-host", d.address, "-listen", a.address, "-identity", d.Path("checkout"), "-cache", d.Path(cache), "-region", outside,
 	}, endpoints...)...)
 	systest.Within(d.t, patience, func() error {
 		_, err := get(http.DefaultClient, "http://"+a.address)

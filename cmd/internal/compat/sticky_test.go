@@ -53,7 +53,7 @@ func (d *deployment) storeStickyCookies() (check func()) {
 
 func (d *deployment) startStickyProxy(v version) (address string) {
 	address = d.Address()
-	d.start(v.program("dona"), "proxy", "--identity", d.Path("web"), "--service", "web", "--sticky", "--listen", address)
+	d.start(v.program("dona"), "proxy", "--identity", d.Path("web"), "--service", "web", "--sticky", "--region", outside, "--listen", address)
 	return address
 }
 

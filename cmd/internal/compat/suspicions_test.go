@@ -139,9 +139,13 @@ func (d *deployment) continueSuspicions(site *notesSite, stored *donav1.RouteTes
 	if !proto.Equal(got, stored) {
 		t.Errorf("the test has changed from %v to %v", stored, got)
 	}
-	systest.UntilWithin(t, patience, "the test moves a retry to v1", func() bool { return user.save() == "v1" })
-	if got := user.send(http.MethodGet, "/"); got != "v2" {
-		t.Errorf("the user's other requests have moved to %s", got)
+	movesOnlyRetry := func(user notesUser) bool {
+		systest.UntilWithin(t, patience, "the test moves a retry to v1", func() bool { return user.save() == "v1" })
+		return user.send(http.MethodGet, "/") == "v2"
+	}
+	// The rollout may draw new cohorts once meanwhile, which can move the first user.
+	if !movesOnlyRetry(user) && !movesOnlyRetry(site.newUser("v2")) {
+		t.Error("the users' other requests have moved to v1")
 	}
 
 	// The current dona run must give both errors the IDs under which they are stored.
@@ -229,7 +233,7 @@ type notesSite struct {
 
 func (d *deployment) startNotesProxy(v version, network string) *notesSite {
 	site := &notesSite{t: d.t, proxy: d.Address(), network: network}
-	d.start(v.program("dona"), "proxy", "--identity", d.Path("notes"), "--service", "notes", "--sticky", "--trusted-proxy", "127.0.0.1", "--listen", site.proxy)
+	d.start(v.program("dona"), "proxy", "--identity", d.Path("notes"), "--service", "notes", "--sticky", "--trusted-proxy", "127.0.0.1", "--region", outside, "--listen", site.proxy)
 	systest.Within(d.t, patience, func() error {
 		_, err := get(http.DefaultClient, "http://"+site.proxy)
 		return err

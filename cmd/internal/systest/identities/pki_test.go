@@ -120,7 +120,7 @@ func TestRevokedOperatorDoesNotReplaceTheCA(t *testing.T) {
 	s := newShell(t)
 	s.run("dona-host init h", 0, "")
 	s.Serve()
-	s.run("dona svid revoke admin/bob", 0, "dona token list")
+	s.run("dona svid revoke admin/bob", 0, "its admin API tokens are revoked")
 	s.StopWith(syscall.SIGTERM)
 	s.run("dona-host operator h --new-authority --name bob", systest.ExitFailed, "--name")
 	s.run("dona-host operator h --name ann; cmp h/admin/{ann,operator}/bundle.pem", 0, "")

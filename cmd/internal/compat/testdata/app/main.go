@@ -28,13 +28,14 @@ func main() {
 	host := flag.String("host", "", "host address")
 	listen := flag.String("listen", "", "HTTP address")
 	identity := flag.String("identity", "", "SVID directory")
+	region := flag.String("region", "", "the caller's region")
 	cache := flag.String("cache", "", "snapshot cache directory")
 	flag.Parse() // The arguments are endpoints to register, as VARIANT-REGION.
 
 	ctx := context.Background()
 	source, err := svidfile.Open(*identity, svidfile.Options{})
 	check(err)
-	client, err := dona.Dial(ctx, *host, dona.WithIdentity(source), dona.WithCacheDir(*cache),
+	client, err := dona.Dial(ctx, *host, dona.WithIdentity(source), dona.WithCacheDir(*cache), dona.WithCaller("checkout", *region),
 		dona.WithLogger(slog.New(slog.NewTextHandler(os.Stderr, nil))))
 	check(err)
 	for _, id := range flag.Args() {
