@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"math"
 	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -30,7 +32,8 @@ func (d *deployment) configureService() {
 	d.enroll("--service checkout", "checkout")
 	d.retry(`policy set checkout --region eu --rule-id gdpr --strategy local-first --strategy-config {"region":"eu"}`)
 	d.dona("flag set checkout new-ui --match", "country in CH -> v2")
-	samples := d.Write("latency.csv", fmt.Sprintf("%d,v2,0.25\n", time.Now().Add(time.Hour).Unix()))
+	samples := filepath.Join(d.t.TempDir(), "latency.csv") // a plugin cannot read pool.secrets_dir
+	must(d.t, os.WriteFile(samples, fmt.Appendf(nil, "%d,v2,0.25\n", time.Now().Add(time.Hour).Unix()), 0o600))
 	d.Write("analysis.json", fmt.Sprintf(`[{"name": "p99", "provider": "latency-quantile", "max_value": 1,
 		"config": {"source": %q, "quantile": 0.99, "min_samples": 1}}]`, samples))
 }
