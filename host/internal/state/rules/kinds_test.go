@@ -269,7 +269,8 @@ func TestTokenRevokedBeforeTheFirstCopyStaysRevoked(t *testing.T) {
 		for _, token := range tokens {
 			got = append(got, token.Name)
 		}
-		if slices.Sort(got); !slices.Equal(got, want) {
+		slices.Sort(got)
+		if !slices.Equal(got, want) {
 			t.Errorf("the tokens are %q, want %q", got, want)
 		}
 	}
