@@ -77,7 +77,7 @@ func TestInvalidRegionsAreFoundWithoutAHost(t *testing.T) {
 		"regions: [eu]":                              "allowed: a mapping",
 		"regions: {eu: {boundary: }}":                "regions.eu.boundary",
 		"regions: {eu: {boundary: ''}}":              "regions.eu.boundary",
-		"regions: {eu: {boundry: europe}}":           "is not a setting",
+		"regions: {eu: {boundaries: europe}}":        "is not a setting",
 		"regions: {eu: {networks: }}":                "regions.eu.networks",
 		"regions: {eu: {networks: [10.1.0.1/16]}}":   "regions.eu.networks[0]: 10.1.0.1/16 has bits beyond",
 		"regions: {e u: {}}":                         "the name",
