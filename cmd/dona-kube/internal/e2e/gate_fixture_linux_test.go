@@ -270,7 +270,9 @@ func (a app) awaitComplete(tag string) {
 		pods := a.pods()
 		variant := cmp.Or(pods[0].Labels["dodona/variant"], pods[0].Labels["pod-template-hash"])
 		others := slices.ContainsFunc(s.Config.Endpoints, func(e *donav1.Endpoint) bool { return e.Variant != variant || e.LbWeight == 0 })
-		return len(s.Config.Endpoints) == int(n) && !others && shareOf(s, variant) == 10_000
+		unweighted := !s.Policy.GetHoldNewVariants() && len(s.Config.Weights) == 0
+		hasAllTraffic := unweighted || shareOf(s, variant) == 10_000
+		return len(s.Config.Endpoints) == int(n) && !others && hasAllTraffic
 	})
 }
 
