@@ -6,7 +6,7 @@ SHELL := /bin/bash
 GO      ?= go
 BIN     := bin
 CACHE   := .cache
-BUF_VER := 1.75.0
+BUF_VER := 1.76.0
 
 # Every checkout shares the tools that .ci/install and npm put in the user's cache.
 USER_CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/dodona

@@ -41,13 +41,13 @@ type WorkerControlPlaneClient interface {
 	// report, measured by the store's clock.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: cluster_id, worker_id, instance_id or zone is invalid; build
-	//     exceeds 128 bytes or has control characters.
-	//   - FAILED_PRECONDITION: supported_protocol_version is not 1; cluster_id does not
-	//     match the published configuration.
-	//   - RESOURCE_EXHAUSTED: 1,000 workers are registered. Inactive workers are eventually
-	//     removed.
-	//   - UNAVAILABLE: no configuration is published.
+	// - INVALID_ARGUMENT: cluster_id, worker_id, instance_id or zone is invalid; build
+	//   exceeds 128 bytes or has control characters.
+	// - FAILED_PRECONDITION: supported_protocol_version is not 1; cluster_id does not
+	//   match the published configuration.
+	// - RESOURCE_EXHAUSTED: 1,000 workers are registered. Inactive workers are eventually
+	//   removed.
+	// - UNAVAILABLE: no configuration is published.
 	//
 	// Durability: best-effort.
 	//
@@ -60,17 +60,17 @@ type WorkerControlPlaneClient interface {
 	// Only the session's newest stream receives updates.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: worker_id or session_id is invalid; last_checksum is neither
-	//     empty nor 32 bytes; last_version or last_ownership_epoch exceeds 2^53 and is more
-	//     than 2^32 above the stored value.
-	//   - PERMISSION_DENIED: the host uses plaintext and the caller is on another machine
-	//     (snapshots contain credentials).
-	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
-	//     session. This also closes an open stream.
-	//   - ABORTED: a newer WatchSnapshots stream in this session replaced this one.
-	//   - UNAVAILABLE: no configuration is published; a snapshot expired before it was
-	//     persisted; the store returned an older ownership epoch than the worker has seen;
-	//     the host is stopping. Reopen the stream.
+	// - INVALID_ARGUMENT: worker_id or session_id is invalid; last_checksum is neither
+	//   empty nor 32 bytes; last_version or last_ownership_epoch exceeds 2^53 and is more
+	//   than 2^32 above the stored value.
+	// - PERMISSION_DENIED: the host uses plaintext and the caller is on another machine
+	//   (snapshots contain credentials).
+	// - FAILED_PRECONDITION: session_id has expired or is not the worker's current
+	//   session. This also closes an open stream.
+	// - ABORTED: a newer WatchSnapshots stream in this session replaced this one.
+	// - UNAVAILABLE: no configuration is published; a snapshot expired before it was
+	//   persisted; the store returned an older ownership epoch than the worker has seen;
+	//   the host is stopping. Reopen the stream.
 	//
 	// Durability: best-effort, for the record of sent snapshots.
 	//
@@ -81,12 +81,12 @@ type WorkerControlPlaneClient interface {
 	// until the worker accepts a later snapshot. Repeating an acknowledgement is a no-op.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: worker_id or session_id is invalid; version is 0; checksum is
-	//     not 32 bytes; the reason exceeds 4 KiB or has control characters.
-	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
-	//     session; version, ownership_epoch and checksum do not all match one snapshot that
-	//     was sent to this session and is still valid.
-	//   - UNAVAILABLE: no configuration is published.
+	// - INVALID_ARGUMENT: worker_id or session_id is invalid; version is 0; checksum is
+	//   not 32 bytes; the reason exceeds 4 KiB or has control characters.
+	// - FAILED_PRECONDITION: session_id has expired or is not the worker's current
+	//   session; version, ownership_epoch and checksum do not all match one snapshot that
+	//   was sent to this session and is still valid.
+	// - UNAVAILABLE: no configuration is published.
 	//
 	// Durability: best-effort.
 	//
@@ -99,18 +99,18 @@ type WorkerControlPlaneClient interface {
 	// and a replay returns the same response.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: worker_id or session_id is invalid; report_sequence is 0; there
-	//     are more than 4,096 counters; a counter has a missing, invalid or duplicate
-	//     proxy_id; observed_at is not a valid timestamp.
-	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
-	//     session; the session has not acknowledged a snapshot, or rejected one and has not
-	//     accepted a later one; snapshot_version and ownership_epoch do not match the last
-	//     acknowledged snapshot; the number of counters exceeds this host's limit (register
-	//     again to get max_runtime_counters).
-	//   - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
-	//     byte-identical.
-	//   - ABORTED: a higher sequence was already received.
-	//   - UNAVAILABLE: no configuration is published.
+	// - INVALID_ARGUMENT: worker_id or session_id is invalid; report_sequence is 0; there
+	//   are more than 4,096 counters; a counter has a missing, invalid or duplicate
+	//   proxy_id; observed_at is not a valid timestamp.
+	// - FAILED_PRECONDITION: session_id has expired or is not the worker's current
+	//   session; the session has not acknowledged a snapshot, or rejected one and has not
+	//   accepted a later one; snapshot_version and ownership_epoch do not match the last
+	//   acknowledged snapshot; the number of counters exceeds this host's limit (register
+	//   again to get max_runtime_counters).
+	// - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
+	//   byte-identical.
+	// - ABORTED: a higher sequence was already received.
+	// - UNAVAILABLE: no configuration is published.
 	//
 	// Durability: durable if the report releases proxies, otherwise best-effort.
 	//
@@ -124,20 +124,20 @@ type WorkerControlPlaneClient interface {
 	// they were added to the totals (PoolTraffic), which can take a quarter of a second.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: worker_id or session_id is invalid or differs from the first
-	//     batch; sequence is 0; a batch is empty or has more than 512 outcomes; an outcome
-	//     has an invalid proxy_id (direct requests have none) or routing, an unknown stage,
-	//     verdict or error class, a status other than 0 or 100 to 599, or a target_host
-	//     over 253 bytes or with control characters.
-	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
-	//     session; the number of outcomes exceeds this host's limit (register again to get
-	//     max_outcome_batch).
-	//   - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
-	//     byte-identical.
-	//   - ABORTED: a higher sequence was already received.
-	//   - RESOURCE_EXHAUSTED: the call has more than 16 batches. Send the rest in another
-	//     call.
-	//   - UNAVAILABLE: no configuration is published.
+	// - INVALID_ARGUMENT: worker_id or session_id is invalid or differs from the first
+	//   batch; sequence is 0; a batch is empty or has more than 512 outcomes; an outcome
+	//   has an invalid proxy_id (direct requests have none) or routing, an unknown stage,
+	//   verdict or error class, a status other than 0 or 100 to 599, or a target_host
+	//   over 253 bytes or with control characters.
+	// - FAILED_PRECONDITION: session_id has expired or is not the worker's current
+	//   session; the number of outcomes exceeds this host's limit (register again to get
+	//   max_outcome_batch).
+	// - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
+	//   byte-identical.
+	// - ABORTED: a higher sequence was already received.
+	// - RESOURCE_EXHAUSTED: the call has more than 16 batches. Send the rest in another
+	//   call.
+	// - UNAVAILABLE: no configuration is published.
 	//
 	// Durability: best-effort.
 	//
@@ -148,14 +148,14 @@ type WorkerControlPlaneClient interface {
 	// must show the proxy as unused. Repeating the request returns the same response.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: worker_id, session_id or proxy_id is invalid.
-	//   - NOT_FOUND: the worker has no drain for this proxy and assignment_epoch.
-	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
-	//     session; the drain is not yet bound to a snapshot of this session; the session
-	//     has not acknowledged the snapshot that removes the proxy; snapshot_version is
-	//     older than that snapshot or newer than the last acknowledged one; the latest
-	//     report shows the proxy in use.
-	//   - UNAVAILABLE: no configuration is published.
+	// - INVALID_ARGUMENT: worker_id, session_id or proxy_id is invalid.
+	// - NOT_FOUND: the worker has no drain for this proxy and assignment_epoch.
+	// - FAILED_PRECONDITION: session_id has expired or is not the worker's current
+	//   session; the drain is not yet bound to a snapshot of this session; the session
+	//   has not acknowledged the snapshot that removes the proxy; snapshot_version is
+	//   older than that snapshot or newer than the last acknowledged one; the latest
+	//   report shows the proxy in use.
+	// - UNAVAILABLE: no configuration is published.
 	//
 	// Durability: durable.
 	//
@@ -257,13 +257,13 @@ type WorkerControlPlaneServer interface {
 	// report, measured by the store's clock.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: cluster_id, worker_id, instance_id or zone is invalid; build
-	//     exceeds 128 bytes or has control characters.
-	//   - FAILED_PRECONDITION: supported_protocol_version is not 1; cluster_id does not
-	//     match the published configuration.
-	//   - RESOURCE_EXHAUSTED: 1,000 workers are registered. Inactive workers are eventually
-	//     removed.
-	//   - UNAVAILABLE: no configuration is published.
+	// - INVALID_ARGUMENT: cluster_id, worker_id, instance_id or zone is invalid; build
+	//   exceeds 128 bytes or has control characters.
+	// - FAILED_PRECONDITION: supported_protocol_version is not 1; cluster_id does not
+	//   match the published configuration.
+	// - RESOURCE_EXHAUSTED: 1,000 workers are registered. Inactive workers are eventually
+	//   removed.
+	// - UNAVAILABLE: no configuration is published.
 	//
 	// Durability: best-effort.
 	//
@@ -276,17 +276,17 @@ type WorkerControlPlaneServer interface {
 	// Only the session's newest stream receives updates.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: worker_id or session_id is invalid; last_checksum is neither
-	//     empty nor 32 bytes; last_version or last_ownership_epoch exceeds 2^53 and is more
-	//     than 2^32 above the stored value.
-	//   - PERMISSION_DENIED: the host uses plaintext and the caller is on another machine
-	//     (snapshots contain credentials).
-	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
-	//     session. This also closes an open stream.
-	//   - ABORTED: a newer WatchSnapshots stream in this session replaced this one.
-	//   - UNAVAILABLE: no configuration is published; a snapshot expired before it was
-	//     persisted; the store returned an older ownership epoch than the worker has seen;
-	//     the host is stopping. Reopen the stream.
+	// - INVALID_ARGUMENT: worker_id or session_id is invalid; last_checksum is neither
+	//   empty nor 32 bytes; last_version or last_ownership_epoch exceeds 2^53 and is more
+	//   than 2^32 above the stored value.
+	// - PERMISSION_DENIED: the host uses plaintext and the caller is on another machine
+	//   (snapshots contain credentials).
+	// - FAILED_PRECONDITION: session_id has expired or is not the worker's current
+	//   session. This also closes an open stream.
+	// - ABORTED: a newer WatchSnapshots stream in this session replaced this one.
+	// - UNAVAILABLE: no configuration is published; a snapshot expired before it was
+	//   persisted; the store returned an older ownership epoch than the worker has seen;
+	//   the host is stopping. Reopen the stream.
 	//
 	// Durability: best-effort, for the record of sent snapshots.
 	//
@@ -297,12 +297,12 @@ type WorkerControlPlaneServer interface {
 	// until the worker accepts a later snapshot. Repeating an acknowledgement is a no-op.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: worker_id or session_id is invalid; version is 0; checksum is
-	//     not 32 bytes; the reason exceeds 4 KiB or has control characters.
-	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
-	//     session; version, ownership_epoch and checksum do not all match one snapshot that
-	//     was sent to this session and is still valid.
-	//   - UNAVAILABLE: no configuration is published.
+	// - INVALID_ARGUMENT: worker_id or session_id is invalid; version is 0; checksum is
+	//   not 32 bytes; the reason exceeds 4 KiB or has control characters.
+	// - FAILED_PRECONDITION: session_id has expired or is not the worker's current
+	//   session; version, ownership_epoch and checksum do not all match one snapshot that
+	//   was sent to this session and is still valid.
+	// - UNAVAILABLE: no configuration is published.
 	//
 	// Durability: best-effort.
 	//
@@ -315,18 +315,18 @@ type WorkerControlPlaneServer interface {
 	// and a replay returns the same response.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: worker_id or session_id is invalid; report_sequence is 0; there
-	//     are more than 4,096 counters; a counter has a missing, invalid or duplicate
-	//     proxy_id; observed_at is not a valid timestamp.
-	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
-	//     session; the session has not acknowledged a snapshot, or rejected one and has not
-	//     accepted a later one; snapshot_version and ownership_epoch do not match the last
-	//     acknowledged snapshot; the number of counters exceeds this host's limit (register
-	//     again to get max_runtime_counters).
-	//   - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
-	//     byte-identical.
-	//   - ABORTED: a higher sequence was already received.
-	//   - UNAVAILABLE: no configuration is published.
+	// - INVALID_ARGUMENT: worker_id or session_id is invalid; report_sequence is 0; there
+	//   are more than 4,096 counters; a counter has a missing, invalid or duplicate
+	//   proxy_id; observed_at is not a valid timestamp.
+	// - FAILED_PRECONDITION: session_id has expired or is not the worker's current
+	//   session; the session has not acknowledged a snapshot, or rejected one and has not
+	//   accepted a later one; snapshot_version and ownership_epoch do not match the last
+	//   acknowledged snapshot; the number of counters exceeds this host's limit (register
+	//   again to get max_runtime_counters).
+	// - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
+	//   byte-identical.
+	// - ABORTED: a higher sequence was already received.
+	// - UNAVAILABLE: no configuration is published.
 	//
 	// Durability: durable if the report releases proxies, otherwise best-effort.
 	//
@@ -340,20 +340,20 @@ type WorkerControlPlaneServer interface {
 	// they were added to the totals (PoolTraffic), which can take a quarter of a second.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: worker_id or session_id is invalid or differs from the first
-	//     batch; sequence is 0; a batch is empty or has more than 512 outcomes; an outcome
-	//     has an invalid proxy_id (direct requests have none) or routing, an unknown stage,
-	//     verdict or error class, a status other than 0 or 100 to 599, or a target_host
-	//     over 253 bytes or with control characters.
-	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
-	//     session; the number of outcomes exceeds this host's limit (register again to get
-	//     max_outcome_batch).
-	//   - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
-	//     byte-identical.
-	//   - ABORTED: a higher sequence was already received.
-	//   - RESOURCE_EXHAUSTED: the call has more than 16 batches. Send the rest in another
-	//     call.
-	//   - UNAVAILABLE: no configuration is published.
+	// - INVALID_ARGUMENT: worker_id or session_id is invalid or differs from the first
+	//   batch; sequence is 0; a batch is empty or has more than 512 outcomes; an outcome
+	//   has an invalid proxy_id (direct requests have none) or routing, an unknown stage,
+	//   verdict or error class, a status other than 0 or 100 to 599, or a target_host
+	//   over 253 bytes or with control characters.
+	// - FAILED_PRECONDITION: session_id has expired or is not the worker's current
+	//   session; the number of outcomes exceeds this host's limit (register again to get
+	//   max_outcome_batch).
+	// - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
+	//   byte-identical.
+	// - ABORTED: a higher sequence was already received.
+	// - RESOURCE_EXHAUSTED: the call has more than 16 batches. Send the rest in another
+	//   call.
+	// - UNAVAILABLE: no configuration is published.
 	//
 	// Durability: best-effort.
 	//
@@ -364,14 +364,14 @@ type WorkerControlPlaneServer interface {
 	// must show the proxy as unused. Repeating the request returns the same response.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: worker_id, session_id or proxy_id is invalid.
-	//   - NOT_FOUND: the worker has no drain for this proxy and assignment_epoch.
-	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
-	//     session; the drain is not yet bound to a snapshot of this session; the session
-	//     has not acknowledged the snapshot that removes the proxy; snapshot_version is
-	//     older than that snapshot or newer than the last acknowledged one; the latest
-	//     report shows the proxy in use.
-	//   - UNAVAILABLE: no configuration is published.
+	// - INVALID_ARGUMENT: worker_id, session_id or proxy_id is invalid.
+	// - NOT_FOUND: the worker has no drain for this proxy and assignment_epoch.
+	// - FAILED_PRECONDITION: session_id has expired or is not the worker's current
+	//   session; the drain is not yet bound to a snapshot of this session; the session
+	//   has not acknowledged the snapshot that removes the proxy; snapshot_version is
+	//   older than that snapshot or newer than the last acknowledged one; the latest
+	//   report shows the proxy in use.
+	// - UNAVAILABLE: no configuration is published.
 	//
 	// Durability: durable.
 	//
@@ -573,13 +573,13 @@ type CheckerControlPlaneClient interface {
 	// set of probes replaces the previous registration. The checker keeps its leases.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: checker_id or instance_id is invalid; checker_id begins with
-	//     `host-`, which is reserved for the hosts' built-in checkers; levels are missing,
-	//     unknown or repeated; max_in_flight is 0; there are more than 256 probes; a probe
-	//     is repeated or has an invalid name or version.
-	//   - FAILED_PRECONDITION: supported_protocol_version is not 1.
-	//   - RESOURCE_EXHAUSTED: 1,000 checkers are registered. Inactive checkers are
-	//     eventually removed.
+	// - INVALID_ARGUMENT: checker_id or instance_id is invalid; checker_id begins with
+	//   `host-`, which is reserved for the hosts' built-in checkers; levels are missing,
+	//   unknown or repeated; max_in_flight is 0; there are more than 256 probes; a probe
+	//   is repeated or has an invalid name or version.
+	// - FAILED_PRECONDITION: supported_protocol_version is not 1.
+	// - RESOURCE_EXHAUSTED: 1,000 checkers are registered. Inactive checkers are
+	//   eventually removed.
 	//
 	// Durability: best-effort.
 	//
@@ -590,14 +590,14 @@ type CheckerControlPlaneClient interface {
 	// open and delivers more tasks as slots become free.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: checker_id or instance_id is invalid; a level is unknown,
-	//     repeated or not registered.
-	//   - PERMISSION_DENIED: the host uses plaintext and the caller is on another machine
-	//     (tasks may contain credentials).
-	//   - FAILED_PRECONDITION: this checker instance is not registered, was removed, or was
-	//     replaced by a newer instance.
-	//   - UNAVAILABLE: there is nothing to check, because no service has a probe and no
-	//     pool configuration is published; the host is stopping.
+	// - INVALID_ARGUMENT: checker_id or instance_id is invalid; a level is unknown,
+	//   repeated or not registered.
+	// - PERMISSION_DENIED: the host uses plaintext and the caller is on another machine
+	//   (tasks may contain credentials).
+	// - FAILED_PRECONDITION: this checker instance is not registered, was removed, or was
+	//   replaced by a newer instance.
+	// - UNAVAILABLE: there is nothing to check, because no service has a probe and no
+	//   pool configuration is published; the host is stopping.
 	//
 	// Durability: best-effort.
 	//
@@ -612,9 +612,9 @@ type CheckerControlPlaneClient interface {
 	// `bad result`. A replay is accepted and counted once.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: checker_id is invalid; there are no observations or more than
-	//     1,000; a level, result or error class is unknown to this host.
-	//   - FAILED_PRECONDITION: the checker is not registered or was removed.
+	// - INVALID_ARGUMENT: checker_id is invalid; there are no observations or more than
+	//   1,000; a level, result or error class is unknown to this host.
+	// - FAILED_PRECONDITION: the checker is not registered or was removed.
 	//
 	// Durability: best-effort.
 	//
@@ -681,13 +681,13 @@ type CheckerControlPlaneServer interface {
 	// set of probes replaces the previous registration. The checker keeps its leases.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: checker_id or instance_id is invalid; checker_id begins with
-	//     `host-`, which is reserved for the hosts' built-in checkers; levels are missing,
-	//     unknown or repeated; max_in_flight is 0; there are more than 256 probes; a probe
-	//     is repeated or has an invalid name or version.
-	//   - FAILED_PRECONDITION: supported_protocol_version is not 1.
-	//   - RESOURCE_EXHAUSTED: 1,000 checkers are registered. Inactive checkers are
-	//     eventually removed.
+	// - INVALID_ARGUMENT: checker_id or instance_id is invalid; checker_id begins with
+	//   `host-`, which is reserved for the hosts' built-in checkers; levels are missing,
+	//   unknown or repeated; max_in_flight is 0; there are more than 256 probes; a probe
+	//   is repeated or has an invalid name or version.
+	// - FAILED_PRECONDITION: supported_protocol_version is not 1.
+	// - RESOURCE_EXHAUSTED: 1,000 checkers are registered. Inactive checkers are
+	//   eventually removed.
 	//
 	// Durability: best-effort.
 	//
@@ -698,14 +698,14 @@ type CheckerControlPlaneServer interface {
 	// open and delivers more tasks as slots become free.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: checker_id or instance_id is invalid; a level is unknown,
-	//     repeated or not registered.
-	//   - PERMISSION_DENIED: the host uses plaintext and the caller is on another machine
-	//     (tasks may contain credentials).
-	//   - FAILED_PRECONDITION: this checker instance is not registered, was removed, or was
-	//     replaced by a newer instance.
-	//   - UNAVAILABLE: there is nothing to check, because no service has a probe and no
-	//     pool configuration is published; the host is stopping.
+	// - INVALID_ARGUMENT: checker_id or instance_id is invalid; a level is unknown,
+	//   repeated or not registered.
+	// - PERMISSION_DENIED: the host uses plaintext and the caller is on another machine
+	//   (tasks may contain credentials).
+	// - FAILED_PRECONDITION: this checker instance is not registered, was removed, or was
+	//   replaced by a newer instance.
+	// - UNAVAILABLE: there is nothing to check, because no service has a probe and no
+	//   pool configuration is published; the host is stopping.
 	//
 	// Durability: best-effort.
 	//
@@ -720,9 +720,9 @@ type CheckerControlPlaneServer interface {
 	// `bad result`. A replay is accepted and counted once.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: checker_id is invalid; there are no observations or more than
-	//     1,000; a level, result or error class is unknown to this host.
-	//   - FAILED_PRECONDITION: the checker is not registered or was removed.
+	// - INVALID_ARGUMENT: checker_id is invalid; there are no observations or more than
+	//   1,000; a level, result or error class is unknown to this host.
+	// - FAILED_PRECONDITION: the checker is not registered or was removed.
 	//
 	// Durability: best-effort.
 	//
@@ -866,13 +866,13 @@ type PoolAdminClient interface {
 	// effect while their upstream or routing exists, and are reported as warnings.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: yaml is empty, exceeds 1 MiB or is invalid (the message gives
-	//     the location and the allowed values); a strategy or probe does not exist, or its
-	//     config fails schema validation.
-	//   - FAILED_PRECONDITION: expected_revision does not match the current revision; yaml
-	//     names a different cluster than the published configuration.
-	//   - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
-	//     configuration.
+	// - INVALID_ARGUMENT: yaml is empty, exceeds 1 MiB or is invalid (the message gives
+	//   the location and the allowed values); a strategy or probe does not exist, or its
+	//   config fails schema validation.
+	// - FAILED_PRECONDITION: expected_revision does not match the current revision; yaml
+	//   names a different cluster than the published configuration.
+	// - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
+	//   configuration.
 	//
 	// Durability: durable. A dry run is read-only.
 	//
@@ -905,14 +905,14 @@ type PoolAdminClient interface {
 	// A request that changes nothing is not audited.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the routing name is invalid; there are more than 100 upstreams;
-	//     an upstream name is invalid, repeated or not in the published configuration; a
-	//     weight is outside 1 to 1,000,000; a priority exceeds 1,000; the strategy does not
-	//     exist; strategy_config exceeds 64 KiB, is set without a strategy or fails schema
-	//     validation.
-	//   - NOT_FOUND: the published configuration has no such routing.
-	//   - UNAVAILABLE: no configuration is published; reason `plugin`: the plugin has not
-	//     started and cannot validate the configuration.
+	// - INVALID_ARGUMENT: the routing name is invalid; there are more than 100 upstreams;
+	//   an upstream name is invalid, repeated or not in the published configuration; a
+	//   weight is outside 1 to 1,000,000; a priority exceeds 1,000; the strategy does not
+	//   exist; strategy_config exceeds 64 KiB, is set without a strategy or fails schema
+	//   validation.
+	// - NOT_FOUND: the published configuration has no such routing.
+	// - UNAVAILABLE: no configuration is published; reason `plugin`: the plugin has not
+	//   started and cannot validate the configuration.
 	//
 	// Durability: durable.
 	//
@@ -924,12 +924,12 @@ type PoolAdminClient interface {
 	// were imported; resend the same list to import the rest.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the upstream name is invalid; the list is empty, exceeds 1 MiB
-	//     or names a secretRef; ttl is outside 1 s to 24 h.
-	//   - NOT_FOUND: the published configuration has no such upstream.
-	//   - RESOURCE_EXHAUSTED: the upstream would exceed 10,000 proxies, or 30,000 including
-	//     expired ones that are not yet deleted.
-	//   - UNAVAILABLE: no configuration is published.
+	// - INVALID_ARGUMENT: the upstream name is invalid; the list is empty, exceeds 1 MiB
+	//   or names a secretRef; ttl is outside 1 s to 24 h.
+	// - NOT_FOUND: the published configuration has no such upstream.
+	// - RESOURCE_EXHAUSTED: the upstream would exceed 10,000 proxies, or 30,000 including
+	//   expired ones that are not yet deleted.
+	// - UNAVAILABLE: no configuration is published.
 	//
 	// Durability: durable, in transactions of up to 500 proxies.
 	//
@@ -941,8 +941,8 @@ type PoolAdminClient interface {
 	// A proxy whose expiry is extended meanwhile can appear again on a later page.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the upstream name is invalid; the state is unknown; page_size
-	//     exceeds 1,000; page_token was not issued by this RPC.
+	// - INVALID_ARGUMENT: the upstream name is invalid; the state is unknown; page_size
+	//   exceeds 1,000; page_token was not issued by this RPC.
 	//
 	// Durability: read-only.
 	//
@@ -961,10 +961,10 @@ type PoolAdminClient interface {
 	// ticket without starting another.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: proxy_id is invalid; the reason exceeds 4 KiB or has control
-	//     characters.
-	//   - NOT_FOUND: the proxy does not exist.
-	//   - FAILED_PRECONDITION: the proxy has no owner.
+	// - INVALID_ARGUMENT: proxy_id is invalid; the reason exceeds 4 KiB or has control
+	//   characters.
+	// - NOT_FOUND: the proxy does not exist.
+	// - FAILED_PRECONDITION: the proxy has no owner.
 	//
 	// Durability: durable.
 	//
@@ -992,20 +992,20 @@ type PoolAdminClient interface {
 	// banned there are chosen last.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: idempotency_key is not 1 to 128 printable ASCII characters; not
-	//     exactly one valid upstream or routing is set; count is outside 1 to 100; the
-	//     protocol is unknown; min_remaining is outside 0 to 24 h; there are more than 32
-	//     labels, or a label is invalid.
-	//   - PERMISSION_DENIED: the host uses plaintext and the caller is on another machine
-	//     (the response contains credentials).
-	//   - NOT_FOUND: the published configuration has no such upstream or routing.
-	//   - FAILED_PRECONDITION: the routing or every candidate upstream is disabled; every
-	//     enabled candidate upstream is shared.
-	//   - ALREADY_EXISTS: the key was already used with a different request.
-	//   - RESOURCE_EXHAUSTED: reason `no_proxy`: no free proxy matches. This result is not
-	//     stored under the key, so you can retry.
-	//   - UNAVAILABLE: no configuration is published; this host does not have the
-	//     credentials yet, in which case retrying the request returns the same proxies.
+	// - INVALID_ARGUMENT: idempotency_key is not 1 to 128 printable ASCII characters; not
+	//   exactly one valid upstream or routing is set; count is outside 1 to 100; the
+	//   protocol is unknown; min_remaining is outside 0 to 24 h; there are more than 32
+	//   labels, or a label is invalid.
+	// - PERMISSION_DENIED: the host uses plaintext and the caller is on another machine
+	//   (the response contains credentials).
+	// - NOT_FOUND: the published configuration has no such upstream or routing.
+	// - FAILED_PRECONDITION: the routing or every candidate upstream is disabled; every
+	//   enabled candidate upstream is shared.
+	// - ALREADY_EXISTS: the key was already used with a different request.
+	// - RESOURCE_EXHAUSTED: reason `no_proxy`: no free proxy matches. This result is not
+	//   stored under the key, so you can retry.
+	// - UNAVAILABLE: no configuration is published; this host does not have the
+	//   credentials yet, in which case retrying the request returns the same proxies.
 	//
 	// Durability: durable.
 	//
@@ -1151,13 +1151,13 @@ type PoolAdminServer interface {
 	// effect while their upstream or routing exists, and are reported as warnings.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: yaml is empty, exceeds 1 MiB or is invalid (the message gives
-	//     the location and the allowed values); a strategy or probe does not exist, or its
-	//     config fails schema validation.
-	//   - FAILED_PRECONDITION: expected_revision does not match the current revision; yaml
-	//     names a different cluster than the published configuration.
-	//   - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
-	//     configuration.
+	// - INVALID_ARGUMENT: yaml is empty, exceeds 1 MiB or is invalid (the message gives
+	//   the location and the allowed values); a strategy or probe does not exist, or its
+	//   config fails schema validation.
+	// - FAILED_PRECONDITION: expected_revision does not match the current revision; yaml
+	//   names a different cluster than the published configuration.
+	// - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
+	//   configuration.
 	//
 	// Durability: durable. A dry run is read-only.
 	//
@@ -1190,14 +1190,14 @@ type PoolAdminServer interface {
 	// A request that changes nothing is not audited.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the routing name is invalid; there are more than 100 upstreams;
-	//     an upstream name is invalid, repeated or not in the published configuration; a
-	//     weight is outside 1 to 1,000,000; a priority exceeds 1,000; the strategy does not
-	//     exist; strategy_config exceeds 64 KiB, is set without a strategy or fails schema
-	//     validation.
-	//   - NOT_FOUND: the published configuration has no such routing.
-	//   - UNAVAILABLE: no configuration is published; reason `plugin`: the plugin has not
-	//     started and cannot validate the configuration.
+	// - INVALID_ARGUMENT: the routing name is invalid; there are more than 100 upstreams;
+	//   an upstream name is invalid, repeated or not in the published configuration; a
+	//   weight is outside 1 to 1,000,000; a priority exceeds 1,000; the strategy does not
+	//   exist; strategy_config exceeds 64 KiB, is set without a strategy or fails schema
+	//   validation.
+	// - NOT_FOUND: the published configuration has no such routing.
+	// - UNAVAILABLE: no configuration is published; reason `plugin`: the plugin has not
+	//   started and cannot validate the configuration.
 	//
 	// Durability: durable.
 	//
@@ -1209,12 +1209,12 @@ type PoolAdminServer interface {
 	// were imported; resend the same list to import the rest.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the upstream name is invalid; the list is empty, exceeds 1 MiB
-	//     or names a secretRef; ttl is outside 1 s to 24 h.
-	//   - NOT_FOUND: the published configuration has no such upstream.
-	//   - RESOURCE_EXHAUSTED: the upstream would exceed 10,000 proxies, or 30,000 including
-	//     expired ones that are not yet deleted.
-	//   - UNAVAILABLE: no configuration is published.
+	// - INVALID_ARGUMENT: the upstream name is invalid; the list is empty, exceeds 1 MiB
+	//   or names a secretRef; ttl is outside 1 s to 24 h.
+	// - NOT_FOUND: the published configuration has no such upstream.
+	// - RESOURCE_EXHAUSTED: the upstream would exceed 10,000 proxies, or 30,000 including
+	//   expired ones that are not yet deleted.
+	// - UNAVAILABLE: no configuration is published.
 	//
 	// Durability: durable, in transactions of up to 500 proxies.
 	//
@@ -1226,8 +1226,8 @@ type PoolAdminServer interface {
 	// A proxy whose expiry is extended meanwhile can appear again on a later page.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the upstream name is invalid; the state is unknown; page_size
-	//     exceeds 1,000; page_token was not issued by this RPC.
+	// - INVALID_ARGUMENT: the upstream name is invalid; the state is unknown; page_size
+	//   exceeds 1,000; page_token was not issued by this RPC.
 	//
 	// Durability: read-only.
 	//
@@ -1246,10 +1246,10 @@ type PoolAdminServer interface {
 	// ticket without starting another.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: proxy_id is invalid; the reason exceeds 4 KiB or has control
-	//     characters.
-	//   - NOT_FOUND: the proxy does not exist.
-	//   - FAILED_PRECONDITION: the proxy has no owner.
+	// - INVALID_ARGUMENT: proxy_id is invalid; the reason exceeds 4 KiB or has control
+	//   characters.
+	// - NOT_FOUND: the proxy does not exist.
+	// - FAILED_PRECONDITION: the proxy has no owner.
 	//
 	// Durability: durable.
 	//
@@ -1277,20 +1277,20 @@ type PoolAdminServer interface {
 	// banned there are chosen last.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: idempotency_key is not 1 to 128 printable ASCII characters; not
-	//     exactly one valid upstream or routing is set; count is outside 1 to 100; the
-	//     protocol is unknown; min_remaining is outside 0 to 24 h; there are more than 32
-	//     labels, or a label is invalid.
-	//   - PERMISSION_DENIED: the host uses plaintext and the caller is on another machine
-	//     (the response contains credentials).
-	//   - NOT_FOUND: the published configuration has no such upstream or routing.
-	//   - FAILED_PRECONDITION: the routing or every candidate upstream is disabled; every
-	//     enabled candidate upstream is shared.
-	//   - ALREADY_EXISTS: the key was already used with a different request.
-	//   - RESOURCE_EXHAUSTED: reason `no_proxy`: no free proxy matches. This result is not
-	//     stored under the key, so you can retry.
-	//   - UNAVAILABLE: no configuration is published; this host does not have the
-	//     credentials yet, in which case retrying the request returns the same proxies.
+	// - INVALID_ARGUMENT: idempotency_key is not 1 to 128 printable ASCII characters; not
+	//   exactly one valid upstream or routing is set; count is outside 1 to 100; the
+	//   protocol is unknown; min_remaining is outside 0 to 24 h; there are more than 32
+	//   labels, or a label is invalid.
+	// - PERMISSION_DENIED: the host uses plaintext and the caller is on another machine
+	//   (the response contains credentials).
+	// - NOT_FOUND: the published configuration has no such upstream or routing.
+	// - FAILED_PRECONDITION: the routing or every candidate upstream is disabled; every
+	//   enabled candidate upstream is shared.
+	// - ALREADY_EXISTS: the key was already used with a different request.
+	// - RESOURCE_EXHAUSTED: reason `no_proxy`: no free proxy matches. This result is not
+	//   stored under the key, so you can retry.
+	// - UNAVAILABLE: no configuration is published; this host does not have the
+	//   credentials yet, in which case retrying the request returns the same proxies.
 	//
 	// Durability: durable.
 	//

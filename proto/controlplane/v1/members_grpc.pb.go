@@ -54,9 +54,9 @@ type MembersClient interface {
 	// that has called it raises an alarm if the calls end without `stopping`.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: checker_id, instance_id or process is invalid; version exceeds
-	//     128 bytes or has control characters.
-	//   - FAILED_PRECONDITION: the checker is not registered.
+	// - INVALID_ARGUMENT: checker_id, instance_id or process is invalid; version exceeds
+	//   128 bytes or has control characters.
+	// - FAILED_PRECONDITION: the checker is not registered.
 	//
 	// Durability: best-effort.
 	//
@@ -132,9 +132,9 @@ type MembersServer interface {
 	// that has called it raises an alarm if the calls end without `stopping`.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: checker_id, instance_id or process is invalid; version exceeds
-	//     128 bytes or has control characters.
-	//   - FAILED_PRECONDITION: the checker is not registered.
+	// - INVALID_ARGUMENT: checker_id, instance_id or process is invalid; version exceeds
+	//   128 bytes or has control characters.
+	// - FAILED_PRECONDITION: the checker is not registered.
 	//
 	// Durability: best-effort.
 	//

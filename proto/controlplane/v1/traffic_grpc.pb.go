@@ -32,8 +32,8 @@ type PoolTrafficClient interface {
 	// are chosen by the gateway's clients: treat them as text.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the window is unknown; limit exceeds 1,000; site exceeds 253
-	//     bytes or has control characters.
+	// - INVALID_ARGUMENT: the window is unknown; limit exceeds 1,000; site exceeds 253
+	//   bytes or has control characters.
 	//
 	// Durability: read-only.
 	//
@@ -69,8 +69,8 @@ type PoolTrafficServer interface {
 	// are chosen by the gateway's clients: treat them as text.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the window is unknown; limit exceeds 1,000; site exceeds 253
-	//     bytes or has control characters.
+	// - INVALID_ARGUMENT: the window is unknown; limit exceeds 1,000; site exceeds 253
+	//   bytes or has control characters.
 	//
 	// Durability: read-only.
 	//

@@ -36,9 +36,9 @@ type ClusterPluginsClient interface {
 	// response reports the artifact as complete.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the manifest or its signature is invalid, the chunk is out of
-	//     order, or the artifact does not have the signed size and digest.
-	//   - FAILED_PRECONDITION: this host does not trust the key, or cannot write the file.
+	// - INVALID_ARGUMENT: the manifest or its signature is invalid, the chunk is out of
+	//   order, or the artifact does not have the signed size and digest.
+	// - FAILED_PRECONDITION: this host does not trust the key, or cannot write the file.
 	//
 	// Durability: durable.
 	//
@@ -49,13 +49,13 @@ type ClusterPluginsClient interface {
 	// the members to switch. Cancelling it during the trial leaves the pin unchanged.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the name, the manifest or its signature is invalid.
-	//   - NOT_FOUND: the plugin is not pinned.
-	//   - ALREADY_EXISTS: the version has other contents, or the name has another kind.
-	//   - FAILED_PRECONDITION: this host does not trust the key, an upload is incomplete,
-	//     the version to roll back to is not kept, or the plugin to remove is in use.
-	//   - ABORTED: a later change of the same plugin replaced this one.
-	//   - RESOURCE_EXHAUSTED: there are too many plugins or changes in progress.
+	// - INVALID_ARGUMENT: the name, the manifest or its signature is invalid.
+	// - NOT_FOUND: the plugin is not pinned.
+	// - ALREADY_EXISTS: the version has other contents, or the name has another kind.
+	// - FAILED_PRECONDITION: this host does not trust the key, an upload is incomplete,
+	//   the version to roll back to is not kept, or the plugin to remove is in use.
+	// - ABORTED: a later change of the same plugin replaced this one.
+	// - RESOURCE_EXHAUSTED: there are too many plugins or changes in progress.
 	//
 	// Durability: durable.
 	//
@@ -160,9 +160,9 @@ type ClusterPluginsServer interface {
 	// response reports the artifact as complete.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the manifest or its signature is invalid, the chunk is out of
-	//     order, or the artifact does not have the signed size and digest.
-	//   - FAILED_PRECONDITION: this host does not trust the key, or cannot write the file.
+	// - INVALID_ARGUMENT: the manifest or its signature is invalid, the chunk is out of
+	//   order, or the artifact does not have the signed size and digest.
+	// - FAILED_PRECONDITION: this host does not trust the key, or cannot write the file.
 	//
 	// Durability: durable.
 	//
@@ -173,13 +173,13 @@ type ClusterPluginsServer interface {
 	// the members to switch. Cancelling it during the trial leaves the pin unchanged.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the name, the manifest or its signature is invalid.
-	//   - NOT_FOUND: the plugin is not pinned.
-	//   - ALREADY_EXISTS: the version has other contents, or the name has another kind.
-	//   - FAILED_PRECONDITION: this host does not trust the key, an upload is incomplete,
-	//     the version to roll back to is not kept, or the plugin to remove is in use.
-	//   - ABORTED: a later change of the same plugin replaced this one.
-	//   - RESOURCE_EXHAUSTED: there are too many plugins or changes in progress.
+	// - INVALID_ARGUMENT: the name, the manifest or its signature is invalid.
+	// - NOT_FOUND: the plugin is not pinned.
+	// - ALREADY_EXISTS: the version has other contents, or the name has another kind.
+	// - FAILED_PRECONDITION: this host does not trust the key, an upload is incomplete,
+	//   the version to roll back to is not kept, or the plugin to remove is in use.
+	// - ABORTED: a later change of the same plugin replaced this one.
+	// - RESOURCE_EXHAUSTED: there are too many plugins or changes in progress.
 	//
 	// Durability: durable.
 	//

@@ -65,17 +65,17 @@ type ControlPlaneClient interface {
 	// traffic. The response header dona-warning then has the reason.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the first message is missing or invalid; a later one changes
-	//     fields 1 to 6 (empty means unchanged) or has a utilization outside 0 to 1. The
-	//     lease ends.
-	//   - ABORTED: a newer stream registered the same endpoint, or the lease expired.
-	//     Register again.
-	//   - RESOURCE_EXHAUSTED: the endpoint, snapshot size or service limit is reached; or
-	//     heartbeats exceed 10 per second (burst 20, plus any that were overdue), which ends
-	//     the lease.
-	//   - UNAVAILABLE: reason `draining`: the host is starting or stopping. Retry on any
-	//     host.
-	//   - ALREADY_EXISTS: a controller syncs an endpoint with this ID.
+	// - INVALID_ARGUMENT: the first message is missing or invalid; a later one changes
+	//   fields 1 to 6 (empty means unchanged) or has a utilization outside 0 to 1. The
+	//   lease ends.
+	// - ABORTED: a newer stream registered the same endpoint, or the lease expired.
+	//   Register again.
+	// - RESOURCE_EXHAUSTED: the endpoint, snapshot size or service limit is reached; or
+	//   heartbeats exceed 10 per second (burst 20, plus any that were overdue), which ends
+	//   the lease.
+	// - UNAVAILABLE: reason `draining`: the host is starting or stopping. Retry on any
+	//   host.
+	// - ALREADY_EXISTS: a controller syncs an endpoint with this ID.
 	//
 	// Durability: best-effort. Clients re-register anything lost in a crash.
 	//
@@ -97,14 +97,14 @@ type ControlPlaneClient interface {
 	// version.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: a name is invalid, or last_checksum is neither empty nor 32
-	//     bytes.
-	//   - PERMISSION_DENIED: the service is not shared with this caller in this region. This
-	//     also closes an open stream that loses access.
-	//   - RESOURCE_EXHAUSTED: reason `resume`: the client read nothing for 10 s; reconnect
-	//     with last_version. Without a reason: 10,000 services are already watched on this
-	//     host.
-	//   - UNAVAILABLE: reason `draining`: the host is stopping.
+	// - INVALID_ARGUMENT: a name is invalid, or last_checksum is neither empty nor 32
+	//   bytes.
+	// - PERMISSION_DENIED: the service is not shared with this caller in this region. This
+	//   also closes an open stream that loses access.
+	// - RESOURCE_EXHAUSTED: reason `resume`: the client read nothing for 10 s; reconnect
+	//   with last_version. Without a reason: 10,000 services are already watched on this
+	//   host.
+	// - UNAVAILABLE: reason `draining`: the host is stopping.
 	//
 	// Durability: read-only.
 	//
@@ -121,12 +121,12 @@ type ControlPlaneClient interface {
 	// infers the clock from three consecutive batches of the reporter.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the batch has more than 4,096 items; reporter_id is missing or
-	//     invalid; sequence is 0 and the batch contains anything but calls.
-	//   - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
-	//     identical, except for sent_unix_ms.
-	//   - ABORTED: a higher sequence was already received.
-	//   - RESOURCE_EXHAUSTED: too many reports are waiting; retry the same batch.
+	// - INVALID_ARGUMENT: the batch has more than 4,096 items; reporter_id is missing or
+	//   invalid; sequence is 0 and the batch contains anything but calls.
+	// - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
+	//   identical, except for sent_unix_ms.
+	// - ABORTED: a higher sequence was already received.
+	// - RESOURCE_EXHAUSTED: too many reports are waiting; retry the same batch.
 	//
 	// Durability: decisions and exposures are durable; call statistics are best-effort.
 	// While a replica is missing and any release is in progress, they are not replicated.
@@ -161,16 +161,16 @@ type ControlPlaneClient interface {
 	// rule again is a no-op.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the rule is missing; a name is invalid; the percentage exceeds
-	//     100, or is above 0 without rollout_variant; a targeting rule lacks an attribute,
-	//     variant or values, or has an unknown operator or unsuitable values; patterns
-	//     exceed 10,000 steps; a value is not of the flag's type; hash_version is unknown,
-	//     or is 2 on a flag whose extended fields were dropped; the reason or info is invalid.
-	//   - NOT_FOUND: the flag to delete does not exist.
-	//   - FAILED_PRECONDITION: expected_version does not match; the flag has another type;
-	//     the change would leave a reference to a missing flag, segment or variant, a
-	//     cycle, or a flag with more than 256 direct and indirect references.
-	//   - RESOURCE_EXHAUSTED: the flag, snapshot size or service limit is reached.
+	// - INVALID_ARGUMENT: the rule is missing; a name is invalid; the percentage exceeds
+	//   100, or is above 0 without rollout_variant; a targeting rule lacks an attribute,
+	//   variant or values, or has an unknown operator or unsuitable values; patterns
+	//   exceed 10,000 steps; a value is not of the flag's type; hash_version is unknown,
+	//   or is 2 on a flag whose extended fields were dropped; the reason or info is invalid.
+	// - NOT_FOUND: the flag to delete does not exist.
+	// - FAILED_PRECONDITION: expected_version does not match; the flag has another type;
+	//   the change would leave a reference to a missing flag, segment or variant, a
+	//   cycle, or a flag with more than 256 direct and indirect references.
+	// - RESOURCE_EXHAUSTED: the flag, snapshot size or service limit is reached.
 	//
 	// Durability: durable.
 	//
@@ -181,19 +181,19 @@ type ControlPlaneClient interface {
 	// regardless of supersede and retry.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: steps are missing, more than 50, not strictly increasing or do
-	//     not end at 100%; a duration, percentage or gate setting is out of range; the
-	//     variants are equal; there are more than 16 queries; a query has a duplicate name,
-	//     a missing or non-finite bound, no query text, a URL that is not http(s) or
-	//     contains a password, a timeout over its limit, an unknown placeholder or provider,
-	//     or an invalid config; auto is set.
-	//   - FAILED_PRECONDITION: stable has no endpoint, does not have 100% of the weights or
-	//     is quarantined; another rollout is active and supersede is not set, or it has a
-	//     different stable variant; the canary is quarantined and retry is not set.
-	//   - PERMISSION_DENIED: a deployer may not use one of the service's stored checks.
-	//   - RESOURCE_EXHAUSTED: the snapshot would exceed 4 MiB.
-	//   - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
-	//     configuration.
+	// - INVALID_ARGUMENT: steps are missing, more than 50, not strictly increasing or do
+	//   not end at 100%; a duration, percentage or gate setting is out of range; the
+	//   variants are equal; there are more than 16 queries; a query has a duplicate name,
+	//   a missing or non-finite bound, no query text, a URL that is not http(s) or
+	//   contains a password, a timeout over its limit, an unknown placeholder or provider,
+	//   or an invalid config; auto is set.
+	// - FAILED_PRECONDITION: stable has no endpoint, does not have 100% of the weights or
+	//   is quarantined; another rollout is active and supersede is not set, or it has a
+	//   different stable variant; the canary is quarantined and retry is not set.
+	// - PERMISSION_DENIED: a deployer may not use one of the service's stored checks.
+	// - RESOURCE_EXHAUSTED: the snapshot would exceed 4 MiB.
+	// - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
+	//   configuration.
 	//
 	// Durability: durable.
 	//
@@ -205,12 +205,12 @@ type ControlPlaneClient interface {
 	// resulting status.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the service or action is invalid; the reason exceeds 4 KiB or
-	//     has control characters; LIFT_QUARANTINE has no variant.
-	//   - NOT_FOUND: the service does not exist or has no rollout.
-	//   - FAILED_PRECONDITION: the state does not allow the action; a promotion is requested
-	//     during a BREACH or without an eligible canary endpoint; the variant is neither
-	//     quarantined nor retired by an abort.
+	// - INVALID_ARGUMENT: the service or action is invalid; the reason exceeds 4 KiB or
+	//   has control characters; LIFT_QUARANTINE has no variant.
+	// - NOT_FOUND: the service does not exist or has no rollout.
+	// - FAILED_PRECONDITION: the state does not allow the action; a promotion is requested
+	//   during a BREACH or without an eligible canary endpoint; the variant is neither
+	//   quarantined nor retired by an abort.
 	//
 	// Durability: durable.
 	//
@@ -221,12 +221,12 @@ type ControlPlaneClient interface {
 	// Sets or clears the traffic split of a service without a rollout.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: a name is invalid, a variant is listed twice, or the
-	//     weights do not add up to 100%.
-	//   - NOT_FOUND: the service does not exist.
-	//   - FAILED_PRECONDITION: a rollout or deployment is in progress; a variant with
-	//     weight is quarantined or has no eligible endpoint; clear is set while the
-	//     policy has hold_new_variants.
+	// - INVALID_ARGUMENT: a name is invalid, a variant is listed twice, or the
+	//   weights do not add up to 100%.
+	// - NOT_FOUND: the service does not exist.
+	// - FAILED_PRECONDITION: a rollout or deployment is in progress; a variant with
+	//   weight is quarantined or has no eligible endpoint; clear is set while the
+	//   policy has hold_new_variants.
 	//
 	// Durability: durable.
 	//
@@ -236,10 +236,10 @@ type ControlPlaneClient interface {
 	// digest returns the existing artifact and ignores the other fields.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the service, version, digest or labels are invalid; uri exceeds
-	//     2 KiB or contains credentials.
-	//   - ALREADY_EXISTS: the version has a different digest.
-	//   - RESOURCE_EXHAUSTED: the artifact or service limit is reached.
+	// - INVALID_ARGUMENT: the service, version, digest or labels are invalid; uri exceeds
+	//   2 KiB or contains credentials.
+	// - ALREADY_EXISTS: the version has a different digest.
+	// - RESOURCE_EXHAUSTED: the artifact or service limit is reached.
 	//
 	// Durability: durable.
 	//
@@ -249,10 +249,10 @@ type ControlPlaneClient interface {
 	// number. Every call creates a release.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: a name is invalid; the artifact belongs to another service; the
-	//     configuration exceeds 64 KiB, or a key is empty or over 128 bytes.
-	//   - NOT_FOUND: the artifact does not exist.
-	//   - RESOURCE_EXHAUSTED: the service has 10,000 releases.
+	// - INVALID_ARGUMENT: a name is invalid; the artifact belongs to another service; the
+	//   configuration exceeds 64 KiB, or a key is empty or over 128 bytes.
+	// - NOT_FOUND: the artifact does not exist.
+	// - RESOURCE_EXHAUSTED: the service has 10,000 releases.
 	//
 	// Durability: durable.
 	//
@@ -264,19 +264,19 @@ type ControlPlaneClient interface {
 	// deployment. A different request replaces a WAITING deployment, which becomes FAILED.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: release_id, environment, a region or the strategy is invalid;
-	//     ready_timeout_seconds exceeds a day; canary is invalid, missing for CANARY or set
-	//     for another strategy; min_capacity_percent or standby_seconds is out of range, or
-	//     set for CANARY.
-	//   - NOT_FOUND: the release does not exist.
-	//   - FAILED_PRECONDITION: another deployment is RUNNING, or the variant is quarantined.
-	//     RECREATE and BLUE_GREEN: a rollout is active, or several variants serve without
-	//     weights. BLUE_GREEN: the variant already has all traffic. CANARY: the variants
-	//     conflict with the release, or a precondition of StartRollout fails.
-	//   - PERMISSION_DENIED: a deployer may not use one of the service's stored checks.
-	//   - RESOURCE_EXHAUSTED: the snapshot would exceed 4 MiB.
-	//   - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
-	//     configuration.
+	// - INVALID_ARGUMENT: release_id, environment, a region or the strategy is invalid;
+	//   ready_timeout_seconds exceeds a day; canary is invalid, missing for CANARY or set
+	//   for another strategy; min_capacity_percent or standby_seconds is out of range, or
+	//   set for CANARY.
+	// - NOT_FOUND: the release does not exist.
+	// - FAILED_PRECONDITION: another deployment is RUNNING, or the variant is quarantined.
+	//   RECREATE and BLUE_GREEN: a rollout is active, or several variants serve without
+	//   weights. BLUE_GREEN: the variant already has all traffic. CANARY: the variants
+	//   conflict with the release, or a precondition of StartRollout fails.
+	// - PERMISSION_DENIED: a deployer may not use one of the service's stored checks.
+	// - RESOURCE_EXHAUSTED: the snapshot would exceed 4 MiB.
+	// - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
+	//   configuration.
 	//
 	// Durability: durable.
 	//
@@ -288,11 +288,11 @@ type ControlPlaneClient interface {
 	// same rule again is a no-op.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the service, host, path_prefix or a region is invalid; regions
-	//     are repeated or more than 64.
-	//   - NOT_FOUND: the service, or the rule to delete, does not exist.
-	//   - ALREADY_EXISTS: the host and path_prefix belong to another service.
-	//   - RESOURCE_EXHAUSTED: the service has 100 rules.
+	// - INVALID_ARGUMENT: the service, host, path_prefix or a region is invalid; regions
+	//   are repeated or more than 64.
+	// - NOT_FOUND: the service, or the rule to delete, does not exist.
+	// - ALREADY_EXISTS: the host and path_prefix belong to another service.
+	// - RESOURCE_EXHAUSTED: the service has 100 rules.
 	//
 	// Durability: durable.
 	//
@@ -302,10 +302,10 @@ type ControlPlaneClient interface {
 	// the service if needed. Streams that lose access are closed immediately.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: a name is invalid; consumers are missing, repeated or more than
-	//     500.
-	//   - NOT_FOUND: there is no restriction to delete.
-	//   - RESOURCE_EXHAUSTED: the service limit is reached.
+	// - INVALID_ARGUMENT: a name is invalid; consumers are missing, repeated or more than
+	//   500.
+	// - NOT_FOUND: there is no restriction to delete.
+	// - RESOURCE_EXHAUSTED: the service limit is reached.
 	//
 	// Durability: durable.
 	//
@@ -315,14 +315,14 @@ type ControlPlaneClient interface {
 	// keep their values. Setting the same policy again is a no-op.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the service name is invalid; no field is set; residency has no
-	//     regions or is combined with clear_residency; a plugin does not exist or its config
-	//     is invalid; probe_config has no probe.
-	//   - FAILED_PRECONDITION: hold_new_variants is set while several variants serve without
-	//     weights.
-	//   - RESOURCE_EXHAUSTED: the snapshot size or service limit is reached.
-	//   - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
-	//     configuration.
+	// - INVALID_ARGUMENT: the service name is invalid; no field is set; residency has no
+	//   regions or is combined with clear_residency; a plugin does not exist or its config
+	//   is invalid; probe_config has no probe.
+	// - FAILED_PRECONDITION: hold_new_variants is set while several variants serve without
+	//   weights.
+	// - RESOURCE_EXHAUSTED: the snapshot size or service limit is reached.
+	// - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
+	//   configuration.
 	//
 	// Durability: durable.
 	//
@@ -386,12 +386,12 @@ type ControlPlaneClient interface {
 	// interrupted, repeat it.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the service name or reason is invalid.
-	//   - NOT_FOUND: the service does not exist.
-	//   - FAILED_PRECONDITION: it has endpoints, an active rollout or deployment, or a
-	//     residency or sharing rule.
-	//   - PERMISSION_DENIED: the caller is a deployer, and the service has residency,
-	//     ingress or sharing rules.
+	// - INVALID_ARGUMENT: the service name or reason is invalid.
+	// - NOT_FOUND: the service does not exist.
+	// - FAILED_PRECONDITION: it has endpoints, an active rollout or deployment, or a
+	//   residency or sharing rule.
+	// - PERMISSION_DENIED: the caller is a deployer, and the service has residency,
+	//   ingress or sharing rules.
 	//
 	// Durability: durable.
 	//
@@ -426,15 +426,15 @@ type ControlPlaneClient interface {
 	// entries are included.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the service or nonce is invalid; a timestamp is negative or too
-	//     large; from_unix is after to_unix or is combined with from_seq; max_entries
-	//     exceeds 20,000.
-	//   - NOT_FOUND: the service does not exist.
-	//   - FAILED_PRECONDITION: from_seq is more than one past the newest entry, or its
-	//     segment is expired or unavailable; reason `audit`: the log is corrupt, so the host does
-	//     not sign it.
-	//   - UNAVAILABLE: reason `audit`: a failover rolled back entries during the call, or
-	//     the store is not accepting writes.
+	// - INVALID_ARGUMENT: the service or nonce is invalid; a timestamp is negative or too
+	//   large; from_unix is after to_unix or is combined with from_seq; max_entries
+	//   exceeds 20,000.
+	// - NOT_FOUND: the service does not exist.
+	// - FAILED_PRECONDITION: from_seq is more than one past the newest entry, or its
+	//   segment is expired or unavailable; reason `audit`: the log is corrupt, so the host does
+	//   not sign it.
+	// - UNAVAILABLE: reason `audit`: a failover rolled back entries during the call, or
+	//   the store is not accepting writes.
 	//
 	// Durability: durable, including every entry that the report covers.
 	//
@@ -741,17 +741,17 @@ type ControlPlaneServer interface {
 	// traffic. The response header dona-warning then has the reason.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the first message is missing or invalid; a later one changes
-	//     fields 1 to 6 (empty means unchanged) or has a utilization outside 0 to 1. The
-	//     lease ends.
-	//   - ABORTED: a newer stream registered the same endpoint, or the lease expired.
-	//     Register again.
-	//   - RESOURCE_EXHAUSTED: the endpoint, snapshot size or service limit is reached; or
-	//     heartbeats exceed 10 per second (burst 20, plus any that were overdue), which ends
-	//     the lease.
-	//   - UNAVAILABLE: reason `draining`: the host is starting or stopping. Retry on any
-	//     host.
-	//   - ALREADY_EXISTS: a controller syncs an endpoint with this ID.
+	// - INVALID_ARGUMENT: the first message is missing or invalid; a later one changes
+	//   fields 1 to 6 (empty means unchanged) or has a utilization outside 0 to 1. The
+	//   lease ends.
+	// - ABORTED: a newer stream registered the same endpoint, or the lease expired.
+	//   Register again.
+	// - RESOURCE_EXHAUSTED: the endpoint, snapshot size or service limit is reached; or
+	//   heartbeats exceed 10 per second (burst 20, plus any that were overdue), which ends
+	//   the lease.
+	// - UNAVAILABLE: reason `draining`: the host is starting or stopping. Retry on any
+	//   host.
+	// - ALREADY_EXISTS: a controller syncs an endpoint with this ID.
 	//
 	// Durability: best-effort. Clients re-register anything lost in a crash.
 	//
@@ -773,14 +773,14 @@ type ControlPlaneServer interface {
 	// version.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: a name is invalid, or last_checksum is neither empty nor 32
-	//     bytes.
-	//   - PERMISSION_DENIED: the service is not shared with this caller in this region. This
-	//     also closes an open stream that loses access.
-	//   - RESOURCE_EXHAUSTED: reason `resume`: the client read nothing for 10 s; reconnect
-	//     with last_version. Without a reason: 10,000 services are already watched on this
-	//     host.
-	//   - UNAVAILABLE: reason `draining`: the host is stopping.
+	// - INVALID_ARGUMENT: a name is invalid, or last_checksum is neither empty nor 32
+	//   bytes.
+	// - PERMISSION_DENIED: the service is not shared with this caller in this region. This
+	//   also closes an open stream that loses access.
+	// - RESOURCE_EXHAUSTED: reason `resume`: the client read nothing for 10 s; reconnect
+	//   with last_version. Without a reason: 10,000 services are already watched on this
+	//   host.
+	// - UNAVAILABLE: reason `draining`: the host is stopping.
 	//
 	// Durability: read-only.
 	//
@@ -797,12 +797,12 @@ type ControlPlaneServer interface {
 	// infers the clock from three consecutive batches of the reporter.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the batch has more than 4,096 items; reporter_id is missing or
-	//     invalid; sequence is 0 and the batch contains anything but calls.
-	//   - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
-	//     identical, except for sent_unix_ms.
-	//   - ABORTED: a higher sequence was already received.
-	//   - RESOURCE_EXHAUSTED: too many reports are waiting; retry the same batch.
+	// - INVALID_ARGUMENT: the batch has more than 4,096 items; reporter_id is missing or
+	//   invalid; sequence is 0 and the batch contains anything but calls.
+	// - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
+	//   identical, except for sent_unix_ms.
+	// - ABORTED: a higher sequence was already received.
+	// - RESOURCE_EXHAUSTED: too many reports are waiting; retry the same batch.
 	//
 	// Durability: decisions and exposures are durable; call statistics are best-effort.
 	// While a replica is missing and any release is in progress, they are not replicated.
@@ -837,16 +837,16 @@ type ControlPlaneServer interface {
 	// rule again is a no-op.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the rule is missing; a name is invalid; the percentage exceeds
-	//     100, or is above 0 without rollout_variant; a targeting rule lacks an attribute,
-	//     variant or values, or has an unknown operator or unsuitable values; patterns
-	//     exceed 10,000 steps; a value is not of the flag's type; hash_version is unknown,
-	//     or is 2 on a flag whose extended fields were dropped; the reason or info is invalid.
-	//   - NOT_FOUND: the flag to delete does not exist.
-	//   - FAILED_PRECONDITION: expected_version does not match; the flag has another type;
-	//     the change would leave a reference to a missing flag, segment or variant, a
-	//     cycle, or a flag with more than 256 direct and indirect references.
-	//   - RESOURCE_EXHAUSTED: the flag, snapshot size or service limit is reached.
+	// - INVALID_ARGUMENT: the rule is missing; a name is invalid; the percentage exceeds
+	//   100, or is above 0 without rollout_variant; a targeting rule lacks an attribute,
+	//   variant or values, or has an unknown operator or unsuitable values; patterns
+	//   exceed 10,000 steps; a value is not of the flag's type; hash_version is unknown,
+	//   or is 2 on a flag whose extended fields were dropped; the reason or info is invalid.
+	// - NOT_FOUND: the flag to delete does not exist.
+	// - FAILED_PRECONDITION: expected_version does not match; the flag has another type;
+	//   the change would leave a reference to a missing flag, segment or variant, a
+	//   cycle, or a flag with more than 256 direct and indirect references.
+	// - RESOURCE_EXHAUSTED: the flag, snapshot size or service limit is reached.
 	//
 	// Durability: durable.
 	//
@@ -857,19 +857,19 @@ type ControlPlaneServer interface {
 	// regardless of supersede and retry.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: steps are missing, more than 50, not strictly increasing or do
-	//     not end at 100%; a duration, percentage or gate setting is out of range; the
-	//     variants are equal; there are more than 16 queries; a query has a duplicate name,
-	//     a missing or non-finite bound, no query text, a URL that is not http(s) or
-	//     contains a password, a timeout over its limit, an unknown placeholder or provider,
-	//     or an invalid config; auto is set.
-	//   - FAILED_PRECONDITION: stable has no endpoint, does not have 100% of the weights or
-	//     is quarantined; another rollout is active and supersede is not set, or it has a
-	//     different stable variant; the canary is quarantined and retry is not set.
-	//   - PERMISSION_DENIED: a deployer may not use one of the service's stored checks.
-	//   - RESOURCE_EXHAUSTED: the snapshot would exceed 4 MiB.
-	//   - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
-	//     configuration.
+	// - INVALID_ARGUMENT: steps are missing, more than 50, not strictly increasing or do
+	//   not end at 100%; a duration, percentage or gate setting is out of range; the
+	//   variants are equal; there are more than 16 queries; a query has a duplicate name,
+	//   a missing or non-finite bound, no query text, a URL that is not http(s) or
+	//   contains a password, a timeout over its limit, an unknown placeholder or provider,
+	//   or an invalid config; auto is set.
+	// - FAILED_PRECONDITION: stable has no endpoint, does not have 100% of the weights or
+	//   is quarantined; another rollout is active and supersede is not set, or it has a
+	//   different stable variant; the canary is quarantined and retry is not set.
+	// - PERMISSION_DENIED: a deployer may not use one of the service's stored checks.
+	// - RESOURCE_EXHAUSTED: the snapshot would exceed 4 MiB.
+	// - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
+	//   configuration.
 	//
 	// Durability: durable.
 	//
@@ -881,12 +881,12 @@ type ControlPlaneServer interface {
 	// resulting status.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the service or action is invalid; the reason exceeds 4 KiB or
-	//     has control characters; LIFT_QUARANTINE has no variant.
-	//   - NOT_FOUND: the service does not exist or has no rollout.
-	//   - FAILED_PRECONDITION: the state does not allow the action; a promotion is requested
-	//     during a BREACH or without an eligible canary endpoint; the variant is neither
-	//     quarantined nor retired by an abort.
+	// - INVALID_ARGUMENT: the service or action is invalid; the reason exceeds 4 KiB or
+	//   has control characters; LIFT_QUARANTINE has no variant.
+	// - NOT_FOUND: the service does not exist or has no rollout.
+	// - FAILED_PRECONDITION: the state does not allow the action; a promotion is requested
+	//   during a BREACH or without an eligible canary endpoint; the variant is neither
+	//   quarantined nor retired by an abort.
 	//
 	// Durability: durable.
 	//
@@ -897,12 +897,12 @@ type ControlPlaneServer interface {
 	// Sets or clears the traffic split of a service without a rollout.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: a name is invalid, a variant is listed twice, or the
-	//     weights do not add up to 100%.
-	//   - NOT_FOUND: the service does not exist.
-	//   - FAILED_PRECONDITION: a rollout or deployment is in progress; a variant with
-	//     weight is quarantined or has no eligible endpoint; clear is set while the
-	//     policy has hold_new_variants.
+	// - INVALID_ARGUMENT: a name is invalid, a variant is listed twice, or the
+	//   weights do not add up to 100%.
+	// - NOT_FOUND: the service does not exist.
+	// - FAILED_PRECONDITION: a rollout or deployment is in progress; a variant with
+	//   weight is quarantined or has no eligible endpoint; clear is set while the
+	//   policy has hold_new_variants.
 	//
 	// Durability: durable.
 	//
@@ -912,10 +912,10 @@ type ControlPlaneServer interface {
 	// digest returns the existing artifact and ignores the other fields.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the service, version, digest or labels are invalid; uri exceeds
-	//     2 KiB or contains credentials.
-	//   - ALREADY_EXISTS: the version has a different digest.
-	//   - RESOURCE_EXHAUSTED: the artifact or service limit is reached.
+	// - INVALID_ARGUMENT: the service, version, digest or labels are invalid; uri exceeds
+	//   2 KiB or contains credentials.
+	// - ALREADY_EXISTS: the version has a different digest.
+	// - RESOURCE_EXHAUSTED: the artifact or service limit is reached.
 	//
 	// Durability: durable.
 	//
@@ -925,10 +925,10 @@ type ControlPlaneServer interface {
 	// number. Every call creates a release.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: a name is invalid; the artifact belongs to another service; the
-	//     configuration exceeds 64 KiB, or a key is empty or over 128 bytes.
-	//   - NOT_FOUND: the artifact does not exist.
-	//   - RESOURCE_EXHAUSTED: the service has 10,000 releases.
+	// - INVALID_ARGUMENT: a name is invalid; the artifact belongs to another service; the
+	//   configuration exceeds 64 KiB, or a key is empty or over 128 bytes.
+	// - NOT_FOUND: the artifact does not exist.
+	// - RESOURCE_EXHAUSTED: the service has 10,000 releases.
 	//
 	// Durability: durable.
 	//
@@ -940,19 +940,19 @@ type ControlPlaneServer interface {
 	// deployment. A different request replaces a WAITING deployment, which becomes FAILED.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: release_id, environment, a region or the strategy is invalid;
-	//     ready_timeout_seconds exceeds a day; canary is invalid, missing for CANARY or set
-	//     for another strategy; min_capacity_percent or standby_seconds is out of range, or
-	//     set for CANARY.
-	//   - NOT_FOUND: the release does not exist.
-	//   - FAILED_PRECONDITION: another deployment is RUNNING, or the variant is quarantined.
-	//     RECREATE and BLUE_GREEN: a rollout is active, or several variants serve without
-	//     weights. BLUE_GREEN: the variant already has all traffic. CANARY: the variants
-	//     conflict with the release, or a precondition of StartRollout fails.
-	//   - PERMISSION_DENIED: a deployer may not use one of the service's stored checks.
-	//   - RESOURCE_EXHAUSTED: the snapshot would exceed 4 MiB.
-	//   - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
-	//     configuration.
+	// - INVALID_ARGUMENT: release_id, environment, a region or the strategy is invalid;
+	//   ready_timeout_seconds exceeds a day; canary is invalid, missing for CANARY or set
+	//   for another strategy; min_capacity_percent or standby_seconds is out of range, or
+	//   set for CANARY.
+	// - NOT_FOUND: the release does not exist.
+	// - FAILED_PRECONDITION: another deployment is RUNNING, or the variant is quarantined.
+	//   RECREATE and BLUE_GREEN: a rollout is active, or several variants serve without
+	//   weights. BLUE_GREEN: the variant already has all traffic. CANARY: the variants
+	//   conflict with the release, or a precondition of StartRollout fails.
+	// - PERMISSION_DENIED: a deployer may not use one of the service's stored checks.
+	// - RESOURCE_EXHAUSTED: the snapshot would exceed 4 MiB.
+	// - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
+	//   configuration.
 	//
 	// Durability: durable.
 	//
@@ -964,11 +964,11 @@ type ControlPlaneServer interface {
 	// same rule again is a no-op.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the service, host, path_prefix or a region is invalid; regions
-	//     are repeated or more than 64.
-	//   - NOT_FOUND: the service, or the rule to delete, does not exist.
-	//   - ALREADY_EXISTS: the host and path_prefix belong to another service.
-	//   - RESOURCE_EXHAUSTED: the service has 100 rules.
+	// - INVALID_ARGUMENT: the service, host, path_prefix or a region is invalid; regions
+	//   are repeated or more than 64.
+	// - NOT_FOUND: the service, or the rule to delete, does not exist.
+	// - ALREADY_EXISTS: the host and path_prefix belong to another service.
+	// - RESOURCE_EXHAUSTED: the service has 100 rules.
 	//
 	// Durability: durable.
 	//
@@ -978,10 +978,10 @@ type ControlPlaneServer interface {
 	// the service if needed. Streams that lose access are closed immediately.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: a name is invalid; consumers are missing, repeated or more than
-	//     500.
-	//   - NOT_FOUND: there is no restriction to delete.
-	//   - RESOURCE_EXHAUSTED: the service limit is reached.
+	// - INVALID_ARGUMENT: a name is invalid; consumers are missing, repeated or more than
+	//   500.
+	// - NOT_FOUND: there is no restriction to delete.
+	// - RESOURCE_EXHAUSTED: the service limit is reached.
 	//
 	// Durability: durable.
 	//
@@ -991,14 +991,14 @@ type ControlPlaneServer interface {
 	// keep their values. Setting the same policy again is a no-op.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the service name is invalid; no field is set; residency has no
-	//     regions or is combined with clear_residency; a plugin does not exist or its config
-	//     is invalid; probe_config has no probe.
-	//   - FAILED_PRECONDITION: hold_new_variants is set while several variants serve without
-	//     weights.
-	//   - RESOURCE_EXHAUSTED: the snapshot size or service limit is reached.
-	//   - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
-	//     configuration.
+	// - INVALID_ARGUMENT: the service name is invalid; no field is set; residency has no
+	//   regions or is combined with clear_residency; a plugin does not exist or its config
+	//   is invalid; probe_config has no probe.
+	// - FAILED_PRECONDITION: hold_new_variants is set while several variants serve without
+	//   weights.
+	// - RESOURCE_EXHAUSTED: the snapshot size or service limit is reached.
+	// - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
+	//   configuration.
 	//
 	// Durability: durable.
 	//
@@ -1062,12 +1062,12 @@ type ControlPlaneServer interface {
 	// interrupted, repeat it.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the service name or reason is invalid.
-	//   - NOT_FOUND: the service does not exist.
-	//   - FAILED_PRECONDITION: it has endpoints, an active rollout or deployment, or a
-	//     residency or sharing rule.
-	//   - PERMISSION_DENIED: the caller is a deployer, and the service has residency,
-	//     ingress or sharing rules.
+	// - INVALID_ARGUMENT: the service name or reason is invalid.
+	// - NOT_FOUND: the service does not exist.
+	// - FAILED_PRECONDITION: it has endpoints, an active rollout or deployment, or a
+	//   residency or sharing rule.
+	// - PERMISSION_DENIED: the caller is a deployer, and the service has residency,
+	//   ingress or sharing rules.
 	//
 	// Durability: durable.
 	//
@@ -1102,15 +1102,15 @@ type ControlPlaneServer interface {
 	// entries are included.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the service or nonce is invalid; a timestamp is negative or too
-	//     large; from_unix is after to_unix or is combined with from_seq; max_entries
-	//     exceeds 20,000.
-	//   - NOT_FOUND: the service does not exist.
-	//   - FAILED_PRECONDITION: from_seq is more than one past the newest entry, or its
-	//     segment is expired or unavailable; reason `audit`: the log is corrupt, so the host does
-	//     not sign it.
-	//   - UNAVAILABLE: reason `audit`: a failover rolled back entries during the call, or
-	//     the store is not accepting writes.
+	// - INVALID_ARGUMENT: the service or nonce is invalid; a timestamp is negative or too
+	//   large; from_unix is after to_unix or is combined with from_seq; max_entries
+	//   exceeds 20,000.
+	// - NOT_FOUND: the service does not exist.
+	// - FAILED_PRECONDITION: from_seq is more than one past the newest entry, or its
+	//   segment is expired or unavailable; reason `audit`: the log is corrupt, so the host does
+	//   not sign it.
+	// - UNAVAILABLE: reason `audit`: a failover rolled back entries during the call, or
+	//   the store is not accepting writes.
 	//
 	// Durability: durable, including every entry that the report covers.
 	//

@@ -55,12 +55,12 @@ type FlagsClient interface {
 	// server-only flag stays server-only, and a disabled flag stays disabled unless enable is set.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: a name or the reason is invalid.
-	//   - NOT_FOUND: the history has no such definition.
-	//   - FAILED_PRECONDITION: expected_version or expected_change does not match; nothing
-	//     would change; the definition has another type, or refers to a flag or segment
-	//     that no longer exists.
-	//   - RESOURCE_EXHAUSTED: the flag, snapshot size or service limit is reached.
+	// - INVALID_ARGUMENT: a name or the reason is invalid.
+	// - NOT_FOUND: the history has no such definition.
+	// - FAILED_PRECONDITION: expected_version or expected_change does not match; nothing
+	//   would change; the definition has another type, or refers to a flag or segment
+	//   that no longer exists.
+	// - RESOURCE_EXHAUSTED: the flag, snapshot size or service limit is reached.
 	//
 	// Durability: durable.
 	//
@@ -157,12 +157,12 @@ type FlagsServer interface {
 	// server-only flag stays server-only, and a disabled flag stays disabled unless enable is set.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: a name or the reason is invalid.
-	//   - NOT_FOUND: the history has no such definition.
-	//   - FAILED_PRECONDITION: expected_version or expected_change does not match; nothing
-	//     would change; the definition has another type, or refers to a flag or segment
-	//     that no longer exists.
-	//   - RESOURCE_EXHAUSTED: the flag, snapshot size or service limit is reached.
+	// - INVALID_ARGUMENT: a name or the reason is invalid.
+	// - NOT_FOUND: the history has no such definition.
+	// - FAILED_PRECONDITION: expected_version or expected_change does not match; nothing
+	//   would change; the definition has another type, or refers to a flag or segment
+	//   that no longer exists.
+	// - RESOURCE_EXHAUSTED: the flag, snapshot size or service limit is reached.
 	//
 	// Durability: durable.
 	//

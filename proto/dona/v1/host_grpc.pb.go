@@ -59,11 +59,11 @@ type HostAdminClient interface {
 	// does not cancel the reload.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the kind or name is invalid.
-	//   - NOT_FOUND: the plugin does not exist.
-	//   - FAILED_PRECONDITION: reason `plugin`: the settings are invalid or the new process
-	//     failed. The old one, if any, keeps serving.
-	//   - UNAVAILABLE: the host is stopping.
+	// - INVALID_ARGUMENT: the kind or name is invalid.
+	// - NOT_FOUND: the plugin does not exist.
+	// - FAILED_PRECONDITION: reason `plugin`: the settings are invalid or the new process
+	//   failed. The old one, if any, keeps serving.
+	// - UNAVAILABLE: the host is stopping.
 	//
 	// Durability: durable.
 	//
@@ -149,10 +149,10 @@ type HostAdminClient interface {
 	// Creates a bootstrap token for one identity.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: not exactly one valid service or path is set; ttl_seconds or
-	//     uses is out of range.
-	//   - FAILED_PRECONDITION: this host does not issue identities.
-	//   - RESOURCE_EXHAUSTED: there are 10,000 unexpired tokens.
+	// - INVALID_ARGUMENT: not exactly one valid service or path is set; ttl_seconds or
+	//   uses is out of range.
+	// - FAILED_PRECONDITION: this host does not issue identities.
+	// - RESOURCE_EXHAUSTED: there are 10,000 unexpired tokens.
 	//
 	// Durability: durable.
 	//
@@ -193,11 +193,11 @@ type HostAdminClient interface {
 	// other API tokens stay valid. Repeating the call changes nothing.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: spiffe_id is malformed or in another trust domain; reason is
-	//     too long.
-	//   - FAILED_PRECONDITION: it is the caller's own identity, or this host does not issue
-	//     identities.
-	//   - RESOURCE_EXHAUSTED: 10,000 identities have been revoked.
+	// - INVALID_ARGUMENT: spiffe_id is malformed or in another trust domain; reason is
+	//   too long.
+	// - FAILED_PRECONDITION: it is the caller's own identity, or this host does not issue
+	//   identities.
+	// - RESOURCE_EXHAUSTED: 10,000 identities have been revoked.
 	//
 	// Durability: durable.
 	//
@@ -218,9 +218,9 @@ type HostAdminClient interface {
 	// Performs one step of a CA rotation.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the step is unknown.
-	//   - FAILED_PRECONDITION: the step is out of order, a host lacks the new key, or an
-	//     SVID from the old CA is still valid.
+	// - INVALID_ARGUMENT: the step is unknown.
+	// - FAILED_PRECONDITION: the step is out of order, a host lacks the new key, or an
+	//   SVID from the old CA is still valid.
 	//
 	// Durability: durable.
 	//
@@ -476,11 +476,11 @@ type HostAdminServer interface {
 	// does not cancel the reload.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the kind or name is invalid.
-	//   - NOT_FOUND: the plugin does not exist.
-	//   - FAILED_PRECONDITION: reason `plugin`: the settings are invalid or the new process
-	//     failed. The old one, if any, keeps serving.
-	//   - UNAVAILABLE: the host is stopping.
+	// - INVALID_ARGUMENT: the kind or name is invalid.
+	// - NOT_FOUND: the plugin does not exist.
+	// - FAILED_PRECONDITION: reason `plugin`: the settings are invalid or the new process
+	//   failed. The old one, if any, keeps serving.
+	// - UNAVAILABLE: the host is stopping.
 	//
 	// Durability: durable.
 	//
@@ -566,10 +566,10 @@ type HostAdminServer interface {
 	// Creates a bootstrap token for one identity.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: not exactly one valid service or path is set; ttl_seconds or
-	//     uses is out of range.
-	//   - FAILED_PRECONDITION: this host does not issue identities.
-	//   - RESOURCE_EXHAUSTED: there are 10,000 unexpired tokens.
+	// - INVALID_ARGUMENT: not exactly one valid service or path is set; ttl_seconds or
+	//   uses is out of range.
+	// - FAILED_PRECONDITION: this host does not issue identities.
+	// - RESOURCE_EXHAUSTED: there are 10,000 unexpired tokens.
 	//
 	// Durability: durable.
 	//
@@ -610,11 +610,11 @@ type HostAdminServer interface {
 	// other API tokens stay valid. Repeating the call changes nothing.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: spiffe_id is malformed or in another trust domain; reason is
-	//     too long.
-	//   - FAILED_PRECONDITION: it is the caller's own identity, or this host does not issue
-	//     identities.
-	//   - RESOURCE_EXHAUSTED: 10,000 identities have been revoked.
+	// - INVALID_ARGUMENT: spiffe_id is malformed or in another trust domain; reason is
+	//   too long.
+	// - FAILED_PRECONDITION: it is the caller's own identity, or this host does not issue
+	//   identities.
+	// - RESOURCE_EXHAUSTED: 10,000 identities have been revoked.
 	//
 	// Durability: durable.
 	//
@@ -635,9 +635,9 @@ type HostAdminServer interface {
 	// Performs one step of a CA rotation.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the step is unknown.
-	//   - FAILED_PRECONDITION: the step is out of order, a host lacks the new key, or an
-	//     SVID from the old CA is still valid.
+	// - INVALID_ARGUMENT: the step is unknown.
+	// - FAILED_PRECONDITION: the step is out of order, a host lacks the new key, or an
+	//   SVID from the old CA is still valid.
 	//
 	// Durability: durable.
 	//

@@ -36,15 +36,15 @@ type IdentityClient interface {
 	// workload, worker or checker that expired at most `identity.renew_grace` ago.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: service, path or csr_pem is invalid; csr_pem is empty and the
-	//     host does not generate keys; a token is sent to the mTLS listener.
-	//   - PERMISSION_DENIED: the token is wrong, used up, expired, revoked or for another
-	//     identity; a renewal names another identity, or its SVID was issued for a service
-	//     account token; an expired certificate is revoked or outside the grace period.
-	//   - FAILED_PRECONDITION: the caller has no SVID to renew, this host does not issue
-	//     identities, or the CA expires too soon.
-	//   - UNAVAILABLE: reason `ca`: this host lacks the active CA key. Without a reason:
-	//     the Kubernetes API server could not verify the token.
+	// - INVALID_ARGUMENT: service, path or csr_pem is invalid; csr_pem is empty and the
+	//   host does not generate keys; a token is sent to the mTLS listener.
+	// - PERMISSION_DENIED: the token is wrong, used up, expired, revoked or for another
+	//   identity; a renewal names another identity, or its SVID was issued for a service
+	//   account token; an expired certificate is revoked or outside the grace period.
+	// - FAILED_PRECONDITION: the caller has no SVID to renew, this host does not issue
+	//   identities, or the CA expires too soon.
+	// - UNAVAILABLE: reason `ca`: this host lacks the active CA key. Without a reason:
+	//   the Kubernetes API server could not verify the token.
 	//
 	// Durability: durable. A renewal is best-effort while a Redis replica is unavailable.
 	//
@@ -84,15 +84,15 @@ type IdentityServer interface {
 	// workload, worker or checker that expired at most `identity.renew_grace` ago.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: service, path or csr_pem is invalid; csr_pem is empty and the
-	//     host does not generate keys; a token is sent to the mTLS listener.
-	//   - PERMISSION_DENIED: the token is wrong, used up, expired, revoked or for another
-	//     identity; a renewal names another identity, or its SVID was issued for a service
-	//     account token; an expired certificate is revoked or outside the grace period.
-	//   - FAILED_PRECONDITION: the caller has no SVID to renew, this host does not issue
-	//     identities, or the CA expires too soon.
-	//   - UNAVAILABLE: reason `ca`: this host lacks the active CA key. Without a reason:
-	//     the Kubernetes API server could not verify the token.
+	// - INVALID_ARGUMENT: service, path or csr_pem is invalid; csr_pem is empty and the
+	//   host does not generate keys; a token is sent to the mTLS listener.
+	// - PERMISSION_DENIED: the token is wrong, used up, expired, revoked or for another
+	//   identity; a renewal names another identity, or its SVID was issued for a service
+	//   account token; an expired certificate is revoked or outside the grace period.
+	// - FAILED_PRECONDITION: the caller has no SVID to renew, this host does not issue
+	//   identities, or the CA expires too soon.
+	// - UNAVAILABLE: reason `ca`: this host lacks the active CA key. Without a reason:
+	//   the Kubernetes API server could not verify the token.
 	//
 	// Durability: durable. A renewal is best-effort while a Redis replica is unavailable.
 	//

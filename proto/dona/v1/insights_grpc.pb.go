@@ -67,9 +67,9 @@ type InsightsClient interface {
 	// and archived ones are omitted; use GetAttestation for both.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the service, time range or page_token is invalid; page_size
-	//     exceeds 200; there are more than 64 kinds.
-	//   - FAILED_PRECONDITION: reason `audit`: an entry is corrupt.
+	// - INVALID_ARGUMENT: the service, time range or page_token is invalid; page_size
+	//   exceeds 200; there are more than 64 kinds.
+	// - FAILED_PRECONDITION: reason `audit`: an entry is corrupt.
 	//
 	// Durability: read-only.
 	//
@@ -89,9 +89,9 @@ type InsightsClient interface {
 	// exposure is recorded.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the service, unit or a region is invalid; an attribute is not a
-	//     string, number or boolean; there are more than 64 attributes or regions.
-	//   - NOT_FOUND: the service or flag does not exist.
+	// - INVALID_ARGUMENT: the service, unit or a region is invalid; an attribute is not a
+	//   string, number or boolean; there are more than 64 attributes or regions.
+	// - NOT_FOUND: the service or flag does not exist.
 	//
 	// Durability: read-only.
 	//
@@ -207,9 +207,9 @@ type InsightsServer interface {
 	// and archived ones are omitted; use GetAttestation for both.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the service, time range or page_token is invalid; page_size
-	//     exceeds 200; there are more than 64 kinds.
-	//   - FAILED_PRECONDITION: reason `audit`: an entry is corrupt.
+	// - INVALID_ARGUMENT: the service, time range or page_token is invalid; page_size
+	//   exceeds 200; there are more than 64 kinds.
+	// - FAILED_PRECONDITION: reason `audit`: an entry is corrupt.
 	//
 	// Durability: read-only.
 	//
@@ -229,9 +229,9 @@ type InsightsServer interface {
 	// exposure is recorded.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: the service, unit or a region is invalid; an attribute is not a
-	//     string, number or boolean; there are more than 64 attributes or regions.
-	//   - NOT_FOUND: the service or flag does not exist.
+	// - INVALID_ARGUMENT: the service, unit or a region is invalid; an attribute is not a
+	//   string, number or boolean; there are more than 64 attributes or regions.
+	// - NOT_FOUND: the service or flag does not exist.
 	//
 	// Durability: read-only.
 	//

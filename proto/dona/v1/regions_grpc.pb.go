@@ -39,11 +39,11 @@ type RegionsClient interface {
 	// request is a no-op.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: a name or a network is invalid; there are more than 64 networks; networks
-	//     is combined with clear_networks.
-	//   - FAILED_PRECONDITION: a host of the cluster is too old to enforce boundaries; the stored
-	//     regions are corrupt, and force is not set, or neither a boundary nor release_callers is.
-	//   - RESOURCE_EXHAUSTED: there would be more than 64 regions or 16 boundaries.
+	// - INVALID_ARGUMENT: a name or a network is invalid; there are more than 64 networks; networks
+	//   is combined with clear_networks.
+	// - FAILED_PRECONDITION: a host of the cluster is too old to enforce boundaries; the stored
+	//   regions are corrupt, and force is not set, or neither a boundary nor release_callers is.
+	// - RESOURCE_EXHAUSTED: there would be more than 64 regions or 16 boundaries.
 	//
 	// Durability: durable.
 	//
@@ -158,11 +158,11 @@ type RegionsServer interface {
 	// request is a no-op.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: a name or a network is invalid; there are more than 64 networks; networks
-	//     is combined with clear_networks.
-	//   - FAILED_PRECONDITION: a host of the cluster is too old to enforce boundaries; the stored
-	//     regions are corrupt, and force is not set, or neither a boundary nor release_callers is.
-	//   - RESOURCE_EXHAUSTED: there would be more than 64 regions or 16 boundaries.
+	// - INVALID_ARGUMENT: a name or a network is invalid; there are more than 64 networks; networks
+	//   is combined with clear_networks.
+	// - FAILED_PRECONDITION: a host of the cluster is too old to enforce boundaries; the stored
+	//   regions are corrupt, and force is not set, or neither a boundary nor release_callers is.
+	// - RESOURCE_EXHAUSTED: there would be more than 64 regions or 16 boundaries.
 	//
 	// Durability: durable.
 	//

@@ -36,10 +36,10 @@ type EndpointSyncClient interface {
 	// endpoints makes no call for a minute.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: a field is invalid, an ID is repeated, or there are more than 200
-	//     changes or 20 problems.
-	//   - PERMISSION_DENIED: source is not the controller's own name.
-	//   - RESOURCE_EXHAUSTED: a limit on services, endpoints or snapshot size is reached.
+	// - INVALID_ARGUMENT: a field is invalid, an ID is repeated, or there are more than 200
+	//   changes or 20 problems.
+	// - PERMISSION_DENIED: source is not the controller's own name.
+	// - RESOURCE_EXHAUSTED: a limit on services, endpoints or snapshot size is reached.
 	//
 	// Durability: best-effort; previous_sync_id reveals a lost write.
 	//
@@ -123,10 +123,10 @@ type EndpointSyncServer interface {
 	// endpoints makes no call for a minute.
 	//
 	// Errors:
-	//   - INVALID_ARGUMENT: a field is invalid, an ID is repeated, or there are more than 200
-	//     changes or 20 problems.
-	//   - PERMISSION_DENIED: source is not the controller's own name.
-	//   - RESOURCE_EXHAUSTED: a limit on services, endpoints or snapshot size is reached.
+	// - INVALID_ARGUMENT: a field is invalid, an ID is repeated, or there are more than 200
+	//   changes or 20 problems.
+	// - PERMISSION_DENIED: source is not the controller's own name.
+	// - RESOURCE_EXHAUSTED: a limit on services, endpoints or snapshot size is reached.
 	//
 	// Durability: best-effort; previous_sync_id reveals a lost write.
 	//
