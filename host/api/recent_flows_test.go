@@ -31,7 +31,7 @@ func TestRecentFlows(t *testing.T) {
 	fatal(t, err)
 	crossing := residency.RouteOf(strings.Fields("front eu-west declared eu us-east declared crossing"))
 	count := func(c *audit.Counts) {
-		c.Flow(residency.Flow{Route: crossing, Count: 5, Failed: 1})
+		c.Flow(residency.Flow{Route: crossing, Count: 5, Failed: 1}, time.Minute)
 		c.ResidencyGap(residency.Gap{Reason: residency.Outdated, Caller: "front", Count: 1, LongestMS: 70})
 		c.Gap(audit.GapClient, 2)
 	}
@@ -65,7 +65,7 @@ func TestRecentFlows(t *testing.T) {
 
 	countPending(e, "pay", "host:a", func(c *audit.Counts) {
 		for i := range 2100 {
-			c.Flow(residency.Flow{Route: residency.RouteOf(strings.Fields(fmt.Sprintf("c%d eu-west declared eu eu-west declared inside", i))), Count: 99})
+			c.Flow(residency.Flow{Route: residency.RouteOf(strings.Fields(fmt.Sprintf("c%d eu-west declared eu eu-west declared inside", i))), Count: 99}, time.Minute)
 		}
 	})
 	got = list()

@@ -39,26 +39,6 @@ func (c *Counts) Exposure(flag, variant, reason string, version, n uint64) {
 // XDSCaller notes an actor that uses xDS and therefore reports no decisions.
 func (c *Counts) XDSCaller(actor string) { c.add("xds.callers "+actor, 0, 1) }
 
-// Flow counts calls by their regions.
-func (c *Counts) Flow(f residency.Flow) {
-	values := f.Values()
-	if succeeded := f.Count - f.Failed; succeeded > 0 {
-		c.addJoined(0, succeeded, residency.KindFlow, append(values, flowSucceeded)...)
-	}
-	if f.Failed > 0 {
-		c.addJoined(0, f.Failed, residency.KindFlow, append(values, flowFailed)...)
-	}
-}
-
-// The last dimension of a flow's rows.
-const flowSucceeded, flowFailed = "ok", "failed"
-
-// ResidencyGap adds a gap in the flows. Its duration takes the place of the version, of which a
-// row keeps the highest.
-func (c *Counts) ResidencyGap(g residency.Gap) {
-	c.addJoined(g.LongestMS, g.Count, residency.KindGap, g.Values()...)
-}
-
 // Gap counts n reports that were lost, entirely or in part.
 func (c *Counts) Gap(reason string, n uint64) { c.add(gapPrefix+reason, 0, n) }
 
@@ -77,7 +57,20 @@ func (c *Counts) addJoined(version, n uint64, kind string, values ...string) {
 	}
 }
 
-func (c *Counts) add(key string, version, n uint64) {
+func (c *Counts) add(key string, version, n uint64) { c.increase(c.row(key), version, n) }
+
+// merge adds a row of other counts.
+func (c *Counts) merge(other *statev1.PendingCount) {
+	kind, _, _ := strings.Cut(other.Key, " ")
+	if kind == residency.KindFlow || kind == residency.KindGap {
+		c.mergeDated(other)
+		return
+	}
+	c.add(other.Key, other.ConfigVersion, other.Count)
+}
+
+// row returns the row of a key, which it creates if needed.
+func (c *Counts) row(key string) *statev1.PendingCount {
 	row := c.rows[key]
 	if row == nil {
 		if c.rows == nil {
@@ -87,7 +80,7 @@ func (c *Counts) add(key string, version, n uint64) {
 		c.rows[key] = row
 		c.bytes += len(key) + rowOverhead
 	}
-	c.increase(row, version, n)
+	return row
 }
 
 func (c *Counts) increase(row *statev1.PendingCount, version, n uint64) {
@@ -135,9 +128,9 @@ func (c *Counts) entries() (entries []Entry) {
 		case "xds.callers":
 			callers = append(callers, f[1])
 		case residency.KindFlow:
-			flows = appendFlow(flows, f[1:], row.Count)
+			flows = append(flows, flowOf(f[1:], row))
 		case residency.KindGap:
-			gaps = append(gaps, residency.GapOf(f[1:], row.Count, row.ConfigVersion))
+			gaps = append(gaps, gapOf(f[1:], row))
 		default:
 			exposures = append(exposures, []string{f[1], f[2], f[3], version, count})
 		}
@@ -163,18 +156,4 @@ func (c *Counts) entries() (entries []Entry) {
 		entries = append(entries, Entry{Kind: residency.KindGap, Detail: residency.GapDetail(rows)})
 	}
 	return entries
-}
-
-// appendFlow merges a route's failed and successful calls, whose rows are adjacent.
-func appendFlow(flows []residency.Flow, values []string, count uint64) []residency.Flow {
-	route := residency.RouteOf(values)
-	if len(flows) == 0 || flows[len(flows)-1].Route != route {
-		flows = append(flows, residency.Flow{Route: route})
-	}
-	flow := &flows[len(flows)-1]
-	flow.Count += min(count, ^flow.Count)
-	if values[len(values)-1] == flowFailed {
-		flow.Failed = count
-	}
-	return flows
 }

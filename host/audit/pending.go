@@ -81,8 +81,8 @@ func (p *Pending) AddIfRoom(c *Counts) bool {
 		p.Gap(gapFull, 1)
 		return false
 	}
-	for key, row := range c.rows {
-		p.counts.add(key, row.ConfigVersion, row.Count)
+	for _, row := range c.rows {
+		p.counts.merge(row)
 	}
 	return true
 }
@@ -116,8 +116,9 @@ func (l *Log) chainCounts(tx store.Tx, all []*Pending) error {
 	now := tx.Now().UnixMilli()
 	from, to := now, int64(0)
 	for _, p := range all {
-		for key, row := range p.counts.rows {
-			sum.add(key, row.ConfigVersion, row.Count)
+		for _, row := range p.counts.rows {
+			sum.merge(row)
+			from, to = min(from, cmp.Or(row.FirstMs, now)), max(to, row.LastMs)
 		}
 		from, to = min(from, cmp.Or(p.firstMS, now)), max(to, p.lastMS)
 		if err := errors.Join(tx.Delete(pendingKey(p.chain, p.host)), tx.IndexDelete(pendingIndex, p.member())); err != nil {

@@ -6,6 +6,8 @@ package attestindex
 import (
 	"encoding/json"
 	"fmt"
+
+	"github.com/dodona-project/dodona/internal/residency"
 )
 
 // Schema identifies an index. The same key signs reports, whose schema differs.
@@ -21,7 +23,9 @@ type Index struct {
 	KeyID       string   `json:"key_id"`
 	Regions     []Region `json:"regions"`    // at the head of @host
 	Exceptions  []string `json:"exceptions"` // the services that had cross_boundary then
-	Chains      []Chain  `json:"chains"`     // sorted by name
+	// OpenGaps are the gaps that had not ended at IssuedMS, where their spans end. Each is in the log once it has.
+	OpenGaps []residency.Gap `json:"open_gaps,omitempty"`
+	Chains   []Chain         `json:"chains"` // sorted by name
 }
 
 // Asked is the requested period, in Unix seconds. It is inclusive, and 0 is unbounded.
@@ -45,6 +49,9 @@ type Chain struct {
 	// BeforeSeq is an entry up to which the chain is known to be older than the period, or 0. It
 	// shows whether a report lacks anything if it starts after archived or expired entries.
 	BeforeSeq uint64 `json:"before_seq,omitempty"`
+	// SummedSeq is the entry up to which the chain @totals, as far as the index lists it, stands for
+	// this chain, or 0.
+	SummedSeq uint64 `json:"summed_seq,omitempty"`
 	Deleted   bool   `json:"deleted,omitempty"` // its service does not exist
 }
 

@@ -10,14 +10,27 @@ import (
 // values are separated by commas.
 
 // RowsPerEntry keeps an entry with the longest names below the limit of a line.
-const RowsPerEntry = 100
+const RowsPerEntry = 80
 
 // none stands for an empty value. No name begins with a hyphen.
 const none = "-"
 
+// A table lists the columns of one kind of row. Every row has the required ones. Undated rows,
+// which hosts without open gaps wrote, have none of the others.
+type table struct {
+	names    []string
+	required int
+}
+
 var (
-	flowColumns = []string{"caller", "caller_region", "caller_source", "boundary", "endpoint_region", "endpoint_source", "result", "count", "failed"}
-	gapColumns  = []string{"reason", "caller", "caller_region", "count", "longest_ms"}
+	flowTable = table{required: 9, names: []string{
+		"caller", "caller_region", "caller_source", "boundary", "endpoint_region", "endpoint_source", "result", "count", "failed",
+		"open", "first_ms", "last_ms",
+	}}
+	gapTable = table{required: 5, names: []string{
+		"reason", "caller", "caller_region", "count", "longest_ms",
+		"instance", "boundary", "risk", "first_ms", "last_ms",
+	}}
 )
 
 // Values returns the fields in the order of their columns. None is empty or has a space.
@@ -33,46 +46,69 @@ func RouteOf(v []string) Route {
 	}
 }
 
-// Values returns the fields that are not numbers, as [Route.Values] does.
+// Values returns the reason, the caller and its region, as [Route.Values] does.
 func (g Gap) Values() []string { return nonEmpty(string(g.Reason), g.Caller, g.CallerRegion) }
 
 // GapOf reverses [Gap.Values].
-func GapOf(v []string, count, longestMS uint64) Gap {
-	return Gap{Reason: Reason(v[0]), Caller: orEmpty(v[1]), CallerRegion: orEmpty(v[2]), Count: count, LongestMS: longestMS}
+func GapOf(v []string) Gap {
+	return Gap{Reason: Reason(v[0]), Caller: orEmpty(v[1]), CallerRegion: orEmpty(v[2])}
 }
 
-// FlowDetail returns the detail of a [KindFlow] entry, without its period.
+// FlowDetail returns the columns of an entry with these rows.
 func FlowDetail(flows []Flow) map[string]string {
 	rows := make([][]string, len(flows))
 	for i, f := range flows {
-		rows[i] = append(f.Values(), strconv.FormatUint(f.Count, 10), strconv.FormatUint(f.Failed, 10))
+		rows[i] = append(f.Values(), decimal(f.Count), decimal(f.Failed), decimal(f.Open), decimal(f.FromMS), decimal(f.ToMS))
 	}
-	return joinColumns(flowColumns, rows)
+	return flowTable.join(rows)
 }
 
-// GapDetail returns the detail of a [KindGap] entry, without its period.
+// GapDetail returns the columns of an entry with these rows.
 func GapDetail(gaps []Gap) map[string]string {
 	rows := make([][]string, len(gaps))
 	for i, g := range gaps {
-		rows[i] = append(g.Values(), strconv.FormatUint(g.Count, 10), strconv.FormatUint(g.LongestMS, 10))
+		row := append(g.Values(), decimal(g.Count), decimal(g.LongestMS))
+		row = append(row, nonEmpty(g.Instance, g.Boundary, string(g.Risk))...)
+		rows[i] = append(row, decimal(g.FromMS), decimal(g.ToMS))
 	}
-	return joinColumns(gapColumns, rows)
+	return gapTable.join(rows)
 }
 
-// EachFlow calls fn for each row of a [KindFlow] entry. value returns a key of its detail.
+func decimal[T int64 | uint64](n T) string { return strconv.FormatUint(uint64(max(n, 0)), 10) }
+
+// EachFlow calls fn for each row of an entry with flows. value returns a key of its detail. An
+// undated row has a zero span.
 func EachFlow(value func(key string) string, fn func(Flow)) error {
-	return eachRow(flowColumns, value, func(v []string, count, failed uint64) { fn(Flow{RouteOf(v), count, failed}) })
+	return flowTable.each(value, func(r *row) {
+		f := Flow{Route: RouteOf(r.values), Count: r.number(7), Failed: r.number(8)}
+		if r.dated() {
+			f.Open, f.Span = r.number(9), r.span(10)
+		}
+		if r.err == nil {
+			fn(f)
+		}
+	})
 }
 
-// EachGap calls fn for each row of a [KindGap] entry. value returns a key of its detail.
+// EachGap is [EachFlow] for an entry with gaps.
 func EachGap(value func(key string) string, fn func(Gap)) error {
-	return eachRow(gapColumns, value, func(v []string, count, longestMS uint64) { fn(GapOf(v, count, longestMS)) })
+	return gapTable.each(value, func(r *row) {
+		g := GapOf(r.values)
+		g.Count, g.LongestMS = r.number(3), r.number(4)
+		if r.dated() {
+			g.Instance, g.Boundary, g.Risk = orEmpty(r.values[5]), orEmpty(r.values[6]), Risk(orEmpty(r.values[7]))
+			g.Span = r.span(8)
+		}
+		if r.err == nil {
+			fn(g)
+		}
+	})
 }
 
-func joinColumns(names []string, rows [][]string) map[string]string {
-	detail := make(map[string]string, len(names))
+func (t table) join(rows [][]string) map[string]string {
+	detail := make(map[string]string, len(t.names))
 	column := make([]string, len(rows))
-	for i, name := range names {
+	for i, name := range t.names {
 		for j, row := range rows {
 			column[j] = row[i]
 		}
@@ -81,32 +117,53 @@ func joinColumns(names []string, rows [][]string) map[string]string {
 	return detail
 }
 
-// eachRow reads columns of which the last two are numbers. fn must not keep the slice.
-func eachRow(names []string, value func(key string) string, fn func(row []string, first, second uint64)) error {
+// each calls fn with every row, until one is invalid. fn must not keep the row.
+func (t table) each(value func(key string) string, fn func(*row)) error {
+	names := t.names
+	if value("first_ms") == "" {
+		names = names[:t.required]
+	}
 	columns := make([]string, len(names))
 	for i, name := range names {
 		columns[i] = value(name)
 	}
-	row := make([]string, len(names))
-	for more := true; more; {
+	r := &row{table: t, values: make([]string, len(names))}
+	for more := true; more && r.err == nil; {
 		for i := range columns {
 			var continues bool
-			row[i], columns[i], continues = strings.Cut(columns[i], ",")
+			r.values[i], columns[i], continues = strings.Cut(columns[i], ",")
 			if i == 0 {
 				more = continues
 			}
-			if row[i] == "" || continues != more {
+			if r.values[i] == "" || continues != more {
 				return fmt.Errorf("has a missing or extra value in %s", names[i])
 			}
 		}
-		first, firstErr := strconv.ParseUint(row[len(row)-2], 10, 64)
-		second, secondErr := strconv.ParseUint(row[len(row)-1], 10, 64)
-		if firstErr != nil || secondErr != nil {
-			return fmt.Errorf("has a non-numeric value in %s", strings.Join(names[len(names)-2:], " or "))
-		}
-		fn(row, first, second)
+		fn(r)
 	}
-	return nil
+	return r.err
+}
+
+// A row keeps an error of its conversions.
+type row struct {
+	table
+	values []string
+	err    error
+}
+
+func (r *row) dated() bool { return len(r.values) > r.required }
+
+func (r *row) number(column int) uint64 {
+	n, err := strconv.ParseUint(r.values[column], 10, 64)
+	if err != nil {
+		r.err = fmt.Errorf("has a non-numeric value in %s", r.names[column])
+	}
+	return n
+}
+
+// span reads a column and the next one.
+func (r *row) span(column int) Span {
+	return Span{int64(r.number(column)), int64(r.number(column + 1))}
 }
 
 func nonEmpty(values ...string) []string {

@@ -12,7 +12,9 @@ const (
 	KindRegionDelete = "region.delete"
 	// KindException has service and granted, which is "true" or "false".
 	KindException = "boundary.exception"
-	// KindFlow has several [Flow] rows, and the period from_ms to to_ms in which hosts received them.
+	// KindForget has count, callers and reason: an admin declared missing callers gone.
+	KindForget = "caller.forget"
+	// KindFlow has several [Flow] rows. from_ms to to_ms covers their spans, and when hosts received them.
 	KindFlow = "call.flow"
 	// KindGap has several [Gap] rows, and a period as above.
 	KindGap = "residency.gap"
@@ -64,47 +66,20 @@ type Route struct {
 	Result         Result
 }
 
-// Flow counts calls to one service. Each attempt is a call.
+// Flow counts calls to one service. Each attempt is a call. Its span reaches from the first to the
+// last moment at which one of them ended or was open, however much later they were reported.
 type Flow struct {
 	Route
-	Count  uint64
+	Count  uint64 // that ended
 	Failed uint64 // of Count, those that failed or were cancelled; the endpoint may not have seen them
+	Open   uint64 // streams and other long calls: the most that one caller had open at a time
+	Span
 }
 
-// Reason is why calls may be missing from the flows, or may not have followed the rules.
-type Reason string
-
-// The reasons for a gap. Lost batches of reports are entries of the kind stats.gap instead.
-const (
-	// Outdated is a caller that routed by earlier rules. Count is how often that was noticed, and
-	// LongestMS for how long after their change at most. A caller that started from its disk cache
-	// was not necessarily running for all of that time.
-	Outdated Reason = "outdated"
-	// Disconnected counts callers that lost contact with the hosts, LongestMS earlier, without
-	// shutting down. They have stopped, or continue with their last snapshot.
-	Disconnected Reason = "disconnected"
-	// Reconnected counts the disconnected callers that have returned, after at most LongestMS.
-	Reconnected Reason = "reconnected"
-	// NoReports is a connected caller that has never sent a report. Count has no meaning.
-	NoReports Reason = "no_reports"
-	// XDS is a connected xDS client, which does not report the endpoints that it calls. Count has
-	// no meaning.
-	XDS Reason = "xds"
-	// Dropped counts calls and other items for which a caller had no room.
-	Dropped Reason = "dropped"
-	// Rejected counts reported calls that were invalid, or concerned a service that is unknown,
-	// corrupt or not shared with the caller.
-	Rejected Reason = "rejected"
-	// OlderHost means that a host of the cluster neither enforced boundaries nor counted calls.
-	// Count has no meaning.
-	OlderHost Reason = "older_host"
-)
-
-// Gap is a limit of what the flows prove.
-type Gap struct {
-	Reason       Reason
-	Caller       string // its service; empty = unknown
-	CallerRegion string // may be empty
-	Count        uint64
-	LongestMS    uint64
+// Merge adds a flow with the same route.
+func (f *Flow) Merge(other Flow) {
+	Add(&f.Count, other.Count)
+	Add(&f.Failed, other.Failed)
+	f.Open = max(f.Open, other.Open)
+	f.Include(other.Span)
 }

@@ -16,8 +16,9 @@ const Format = "dona-audit-v1"
 
 // Chains that belong to no service.
 const (
-	HostChain = "@host" // plugins, identities, the clock
-	PoolChain = "@pool" // the egress plane
+	HostChain   = "@host"   // plugins, identities, the clock
+	PoolChain   = "@pool"   // the egress plane
+	TotalsChain = "@totals" // daily totals of what the other chains record about boundaries
 )
 
 // Genesis returns the hash that a chain's first entry links to. It covers the trust domain, so

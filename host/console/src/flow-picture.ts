@@ -1,6 +1,6 @@
 // Lays out the picture of calls between regions as the auditor's page does. The original, with its
 // explanations, is picture.go beside terms.json, and a browser test compares the two.
-import terms from "../../../cmd/dona/internal/residencyreport/terms.json";
+import terms from "../../audit/residencyreport/terms.json";
 import type { CallFlow, Region } from "./api.gen";
 import { count, num } from "./format";
 

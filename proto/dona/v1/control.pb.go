@@ -658,6 +658,58 @@ func (TargetingRule_Operator) EnumDescriptor() ([]byte, []int) {
 	return file_dona_v1_control_proto_rawDescGZIP(), []int{24, 0}
 }
 
+type CallAccount_State int32
+
+const (
+	CallAccount_STATE_UNSPECIFIED CallAccount_State = 0 // it is running
+	// It has shut down, and has no call open. This final batch has no items, so a replay is harmless.
+	CallAccount_STATE_SHUT_DOWN CallAccount_State = 1
+	// A successor found its files unlocked, and has sent the batches in them. It stopped without a
+	// final report, before stopped_before_unix_ms.
+	CallAccount_STATE_FOUND_STOPPED CallAccount_State = 2
+)
+
+// Enum value maps for CallAccount_State.
+var (
+	CallAccount_State_name = map[int32]string{
+		0: "STATE_UNSPECIFIED",
+		1: "STATE_SHUT_DOWN",
+		2: "STATE_FOUND_STOPPED",
+	}
+	CallAccount_State_value = map[string]int32{
+		"STATE_UNSPECIFIED":   0,
+		"STATE_SHUT_DOWN":     1,
+		"STATE_FOUND_STOPPED": 2,
+	}
+)
+
+func (x CallAccount_State) Enum() *CallAccount_State {
+	p := new(CallAccount_State)
+	*p = x
+	return p
+}
+
+func (x CallAccount_State) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (CallAccount_State) Descriptor() protoreflect.EnumDescriptor {
+	return file_dona_v1_control_proto_enumTypes[10].Descriptor()
+}
+
+func (CallAccount_State) Type() protoreflect.EnumType {
+	return &file_dona_v1_control_proto_enumTypes[10]
+}
+
+func (x CallAccount_State) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use CallAccount_State.Descriptor instead.
+func (CallAccount_State) EnumDescriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{28, 0}
+}
+
 type AuditEvent_Decision int32
 
 const (
@@ -691,11 +743,11 @@ func (x AuditEvent_Decision) String() string {
 }
 
 func (AuditEvent_Decision) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[10].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[11].Descriptor()
 }
 
 func (AuditEvent_Decision) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[10]
+	return &file_dona_v1_control_proto_enumTypes[11]
 }
 
 func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
@@ -704,7 +756,7 @@ func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AuditEvent_Decision.Descriptor instead.
 func (AuditEvent_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42, 0}
 }
 
 type AnalysisQuery_When int32
@@ -740,11 +792,11 @@ func (x AnalysisQuery_When) String() string {
 }
 
 func (AnalysisQuery_When) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[11].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[12].Descriptor()
 }
 
 func (AnalysisQuery_When) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[11]
+	return &file_dona_v1_control_proto_enumTypes[12]
 }
 
 func (x AnalysisQuery_When) Number() protoreflect.EnumNumber {
@@ -753,7 +805,7 @@ func (x AnalysisQuery_When) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AnalysisQuery_When.Descriptor instead.
 func (AnalysisQuery_When) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48, 0}
 }
 
 type ControlRolloutRequest_Action int32
@@ -817,11 +869,11 @@ func (x ControlRolloutRequest_Action) String() string {
 }
 
 func (ControlRolloutRequest_Action) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[12].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[13].Descriptor()
 }
 
 func (ControlRolloutRequest_Action) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[12]
+	return &file_dona_v1_control_proto_enumTypes[13]
 }
 
 func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
@@ -830,7 +882,7 @@ func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlRolloutRequest_Action.Descriptor instead.
 func (ControlRolloutRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49, 0}
 }
 
 type Alert_Kind int32
@@ -911,11 +963,11 @@ func (x Alert_Kind) String() string {
 }
 
 func (Alert_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[13].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[14].Descriptor()
 }
 
 func (Alert_Kind) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[13]
+	return &file_dona_v1_control_proto_enumTypes[14]
 }
 
 func (x Alert_Kind) Number() protoreflect.EnumNumber {
@@ -924,7 +976,7 @@ func (x Alert_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Alert_Kind.Descriptor instead.
 func (Alert_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 0}
 }
 
 // Treat an unknown value like CAUSE_OTHER. A deferred rollback or abort keeps its cause.
@@ -985,11 +1037,11 @@ func (x RolloutStatus_Cause) String() string {
 }
 
 func (RolloutStatus_Cause) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[14].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[15].Descriptor()
 }
 
 func (RolloutStatus_Cause) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[14]
+	return &file_dona_v1_control_proto_enumTypes[15]
 }
 
 func (x RolloutStatus_Cause) Number() protoreflect.EnumNumber {
@@ -998,7 +1050,7 @@ func (x RolloutStatus_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_Cause.Descriptor instead.
 func (RolloutStatus_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 0}
 }
 
 type RolloutStatus_State int32
@@ -1052,11 +1104,11 @@ func (x RolloutStatus_State) String() string {
 }
 
 func (RolloutStatus_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[15].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[16].Descriptor()
 }
 
 func (RolloutStatus_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[15]
+	return &file_dona_v1_control_proto_enumTypes[16]
 }
 
 func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
@@ -1065,7 +1117,7 @@ func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_State.Descriptor instead.
 func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 1}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 1}
 }
 
 type ReleaseSummary_Level int32
@@ -1107,11 +1159,11 @@ func (x ReleaseSummary_Level) String() string {
 }
 
 func (ReleaseSummary_Level) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[16].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[17].Descriptor()
 }
 
 func (ReleaseSummary_Level) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[16]
+	return &file_dona_v1_control_proto_enumTypes[17]
 }
 
 func (x ReleaseSummary_Level) Number() protoreflect.EnumNumber {
@@ -1120,7 +1172,7 @@ func (x ReleaseSummary_Level) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReleaseSummary_Level.Descriptor instead.
 func (ReleaseSummary_Level) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 0}
 }
 
 // The comments name the ControlRolloutRequest that has the same effect as the command.
@@ -1175,11 +1227,11 @@ func (x ReleaseSummary_Action_Kind) String() string {
 }
 
 func (ReleaseSummary_Action_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[17].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[18].Descriptor()
 }
 
 func (ReleaseSummary_Action_Kind) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[17]
+	return &file_dona_v1_control_proto_enumTypes[18]
 }
 
 func (x ReleaseSummary_Action_Kind) Number() protoreflect.EnumNumber {
@@ -1188,7 +1240,7 @@ func (x ReleaseSummary_Action_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReleaseSummary_Action_Kind.Descriptor instead.
 func (ReleaseSummary_Action_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 1, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 1, 0}
 }
 
 type AfterPromotionStatus_State int32
@@ -1239,11 +1291,11 @@ func (x AfterPromotionStatus_State) String() string {
 }
 
 func (AfterPromotionStatus_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[18].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[19].Descriptor()
 }
 
 func (AfterPromotionStatus_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[18]
+	return &file_dona_v1_control_proto_enumTypes[19]
 }
 
 func (x AfterPromotionStatus_State) Number() protoreflect.EnumNumber {
@@ -1252,7 +1304,7 @@ func (x AfterPromotionStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AfterPromotionStatus_State.Descriptor instead.
 func (AfterPromotionStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54, 0}
 }
 
 // Treat an unknown value like CAUSE_OTHER.
@@ -1310,11 +1362,11 @@ func (x AnalysisResult_Cause) String() string {
 }
 
 func (AnalysisResult_Cause) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[19].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[20].Descriptor()
 }
 
 func (AnalysisResult_Cause) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[19]
+	return &file_dona_v1_control_proto_enumTypes[20]
 }
 
 func (x AnalysisResult_Cause) Number() protoreflect.EnumNumber {
@@ -1323,7 +1375,7 @@ func (x AnalysisResult_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AnalysisResult_Cause.Descriptor instead.
 func (AnalysisResult_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55, 0}
 }
 
 type StartDeploymentRequest_Strategy int32
@@ -1362,11 +1414,11 @@ func (x StartDeploymentRequest_Strategy) String() string {
 }
 
 func (StartDeploymentRequest_Strategy) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[20].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[21].Descriptor()
 }
 
 func (StartDeploymentRequest_Strategy) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[20]
+	return &file_dona_v1_control_proto_enumTypes[21]
 }
 
 func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
@@ -1375,7 +1427,7 @@ func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StartDeploymentRequest_Strategy.Descriptor instead.
 func (StartDeploymentRequest_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{60, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61, 0}
 }
 
 type Deployment_State int32
@@ -1420,11 +1472,11 @@ func (x Deployment_State) String() string {
 }
 
 func (Deployment_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[21].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[22].Descriptor()
 }
 
 func (Deployment_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[21]
+	return &file_dona_v1_control_proto_enumTypes[22]
 }
 
 func (x Deployment_State) Number() protoreflect.EnumNumber {
@@ -1433,7 +1485,7 @@ func (x Deployment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Deployment_State.Descriptor instead.
 func (Deployment_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{61, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{62, 0}
 }
 
 type EndpointHealth_State int32
@@ -1472,11 +1524,11 @@ func (x EndpointHealth_State) String() string {
 }
 
 func (EndpointHealth_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[22].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[23].Descriptor()
 }
 
 func (EndpointHealth_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[22]
+	return &file_dona_v1_control_proto_enumTypes[23]
 }
 
 func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
@@ -1485,7 +1537,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{72, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{73, 0}
 }
 
 type ShapeObservation_Result int32
@@ -1524,11 +1576,11 @@ func (x ShapeObservation_Result) String() string {
 }
 
 func (ShapeObservation_Result) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[23].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[24].Descriptor()
 }
 
 func (ShapeObservation_Result) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[23]
+	return &file_dona_v1_control_proto_enumTypes[24]
 }
 
 func (x ShapeObservation_Result) Number() protoreflect.EnumNumber {
@@ -1537,7 +1589,7 @@ func (x ShapeObservation_Result) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ShapeObservation_Result.Descriptor instead.
 func (ShapeObservation_Result) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{100, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{101, 0}
 }
 
 type Empty struct {
@@ -2140,6 +2192,7 @@ type WatchConfigRequest struct {
 	// disconnected client with the same value, identity and IP address. Empty = it replaces none.
 	ListenerId       string `protobuf:"bytes,9,opt,name=listener_id,json=listenerId,proto3" json:"listener_id,omitempty"`
 	SupportsPreviews bool   `protobuf:"varint,10,opt,name=supports_previews,json=supportsPreviews,proto3" json:"supports_previews,omitempty"` // the client follows ConfigSnapshot.preview if it proxies requests
+	SendsAccount     bool   `protobuf:"varint,11,opt,name=sends_account,json=sendsAccount,proto3" json:"sends_account,omitempty"`             // see CallAccount
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -2240,6 +2293,13 @@ func (x *WatchConfigRequest) GetListenerId() string {
 func (x *WatchConfigRequest) GetSupportsPreviews() bool {
 	if x != nil {
 		return x.SupportsPreviews
+	}
+	return false
+}
+
+func (x *WatchConfigRequest) GetSendsAccount() bool {
+	if x != nil {
+		return x.SendsAccount
 	}
 	return false
 }
@@ -3917,8 +3977,9 @@ type StatsBatch struct {
 	SentUnixMs      int64              `protobuf:"varint,14,opt,name=sent_unix_ms,json=sentUnixMs,proto3" json:"sent_unix_ms,omitempty"`     // the caller's clock when it sent this attempt; 0 = unknown
 	Rehearsals      []*RehearsalReport `protobuf:"bytes,15,rep,name=rehearsals,proto3" json:"rehearsals,omitempty"`                          // at most one for each service
 	// As in WatchConfigRequest. Absent = the host uses that of the watch whose client_id is reporter_id.
-	CallerRegion  *string `protobuf:"bytes,16,opt,name=caller_region,json=callerRegion,proto3,oneof" json:"caller_region,omitempty"`
-	Dropped       uint64  `protobuf:"varint,17,opt,name=dropped,proto3" json:"dropped,omitempty"` // calls and other items for which the caller had no room, since its previous batch
+	CallerRegion  *string      `protobuf:"bytes,16,opt,name=caller_region,json=callerRegion,proto3,oneof" json:"caller_region,omitempty"`
+	Dropped       uint64       `protobuf:"varint,17,opt,name=dropped,proto3" json:"dropped,omitempty"` // calls and other items for which the caller had no room, since its previous batch
+	Account       *CallAccount `protobuf:"bytes,18,opt,name=account,proto3" json:"account,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4072,6 +4133,145 @@ func (x *StatsBatch) GetDropped() uint64 {
 	return 0
 }
 
+func (x *StatsBatch) GetAccount() *CallAccount {
+	if x != nil {
+		return x.Account
+	}
+	return nil
+}
+
+// Lets the hosts prove that they have all of a caller's calls. A caller that sets
+// WatchConfigRequest.sends_account puts it in every batch. While one of its snapshots has boundaries,
+// it sends a batch at least every 5 s, or after ReportAck.delay_ms if that is longer. Times are by
+// the caller's clock, like StatsBatch.sent_unix_ms.
+type CallAccount struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The calls and abandoned calls in this batch and all earlier ones of this reporter_id, plus those that
+	// it has dropped so far. Each item counts as CallOutcome.count says.
+	Calls                 uint64            `protobuf:"varint,1,opt,name=calls,proto3" json:"calls,omitempty"`
+	StartedUnixMs         int64             `protobuf:"varint,2,opt,name=started_unix_ms,json=startedUnixMs,proto3" json:"started_unix_ms,omitempty"`                           // when it first used this reporter_id
+	ThroughUnixMs         int64             `protobuf:"varint,3,opt,name=through_unix_ms,json=throughUnixMs,proto3" json:"through_unix_ms,omitempty"`                           // every call that ended before this time is in calls
+	PreviousThroughUnixMs int64             `protobuf:"varint,4,opt,name=previous_through_unix_ms,json=previousThroughUnixMs,proto3" json:"previous_through_unix_ms,omitempty"` // that of its previous batch; 0 in the first
+	OldestVersion         uint64            `protobuf:"varint,5,opt,name=oldest_version,json=oldestVersion,proto3" json:"oldest_version,omitempty"`                             // the lowest version of the snapshots that it routes by now; 0 = it has none
+	ExemptServices        []string          `protobuf:"bytes,6,rep,name=exempt_services,json=exemptServices,proto3" json:"exempt_services,omitempty"`                           // whose snapshots let it leave its boundary now; at most 256
+	State                 CallAccount_State `protobuf:"varint,7,opt,name=state,proto3,enum=dona.v1.CallAccount_State" json:"state,omitempty"`
+	StoppedBeforeUnixMs   int64             `protobuf:"varint,8,opt,name=stopped_before_unix_ms,json=stoppedBeforeUnixMs,proto3" json:"stopped_before_unix_ms,omitempty"`
+	// As in WatchConfigRequest. A caller that does not know it when it begins to watch, such as a
+	// server that registers later, sends it only here.
+	ListenerId    string `protobuf:"bytes,9,opt,name=listener_id,json=listenerId,proto3" json:"listener_id,omitempty"`
+	Machine       string `protobuf:"bytes,10,opt,name=machine,proto3" json:"machine,omitempty"` // its host name, for people; at most 128 bytes
+	Pod           string `protobuf:"bytes,11,opt,name=pod,proto3" json:"pod,omitempty"`         // NAMESPACE/NAME, if it runs in Kubernetes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallAccount) Reset() {
+	*x = CallAccount{}
+	mi := &file_dona_v1_control_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallAccount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallAccount) ProtoMessage() {}
+
+func (x *CallAccount) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallAccount.ProtoReflect.Descriptor instead.
+func (*CallAccount) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *CallAccount) GetCalls() uint64 {
+	if x != nil {
+		return x.Calls
+	}
+	return 0
+}
+
+func (x *CallAccount) GetStartedUnixMs() int64 {
+	if x != nil {
+		return x.StartedUnixMs
+	}
+	return 0
+}
+
+func (x *CallAccount) GetThroughUnixMs() int64 {
+	if x != nil {
+		return x.ThroughUnixMs
+	}
+	return 0
+}
+
+func (x *CallAccount) GetPreviousThroughUnixMs() int64 {
+	if x != nil {
+		return x.PreviousThroughUnixMs
+	}
+	return 0
+}
+
+func (x *CallAccount) GetOldestVersion() uint64 {
+	if x != nil {
+		return x.OldestVersion
+	}
+	return 0
+}
+
+func (x *CallAccount) GetExemptServices() []string {
+	if x != nil {
+		return x.ExemptServices
+	}
+	return nil
+}
+
+func (x *CallAccount) GetState() CallAccount_State {
+	if x != nil {
+		return x.State
+	}
+	return CallAccount_STATE_UNSPECIFIED
+}
+
+func (x *CallAccount) GetStoppedBeforeUnixMs() int64 {
+	if x != nil {
+		return x.StoppedBeforeUnixMs
+	}
+	return 0
+}
+
+func (x *CallAccount) GetListenerId() string {
+	if x != nil {
+		return x.ListenerId
+	}
+	return ""
+}
+
+func (x *CallAccount) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+func (x *CallAccount) GetPod() string {
+	if x != nil {
+		return x.Pod
+	}
+	return ""
+}
+
 // Tells callers which routes look worse on a new version.
 type RouteWatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4088,7 +4288,7 @@ type RouteWatch struct {
 
 func (x *RouteWatch) Reset() {
 	*x = RouteWatch{}
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4100,7 +4300,7 @@ func (x *RouteWatch) String() string {
 func (*RouteWatch) ProtoMessage() {}
 
 func (x *RouteWatch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4113,7 +4313,7 @@ func (x *RouteWatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteWatch.ProtoReflect.Descriptor instead.
 func (*RouteWatch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RouteWatch) GetTests() []*RouteTest {
@@ -4170,7 +4370,7 @@ type RouteTest struct {
 
 func (x *RouteTest) Reset() {
 	*x = RouteTest{}
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4182,7 +4382,7 @@ func (x *RouteTest) String() string {
 func (*RouteTest) ProtoMessage() {}
 
 func (x *RouteTest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4195,7 +4395,7 @@ func (x *RouteTest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteTest.ProtoReflect.Descriptor instead.
 func (*RouteTest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RouteTest) GetVariant() string {
@@ -4284,7 +4484,7 @@ type RehearsalSettings struct {
 
 func (x *RehearsalSettings) Reset() {
 	*x = RehearsalSettings{}
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4296,7 +4496,7 @@ func (x *RehearsalSettings) String() string {
 func (*RehearsalSettings) ProtoMessage() {}
 
 func (x *RehearsalSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4309,7 +4509,7 @@ func (x *RehearsalSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RehearsalSettings.ProtoReflect.Descriptor instead.
 func (*RehearsalSettings) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RehearsalSettings) GetExclude() []string {
@@ -4360,7 +4560,7 @@ type BakeSettings struct {
 
 func (x *BakeSettings) Reset() {
 	*x = BakeSettings{}
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4372,7 +4572,7 @@ func (x *BakeSettings) String() string {
 func (*BakeSettings) ProtoMessage() {}
 
 func (x *BakeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4385,7 +4585,7 @@ func (x *BakeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeSettings.ProtoReflect.Descriptor instead.
 func (*BakeSettings) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *BakeSettings) GetVariant() string {
@@ -4432,7 +4632,7 @@ type RehearsalReport struct {
 
 func (x *RehearsalReport) Reset() {
 	*x = RehearsalReport{}
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4444,7 +4644,7 @@ func (x *RehearsalReport) String() string {
 func (*RehearsalReport) ProtoMessage() {}
 
 func (x *RehearsalReport) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4457,7 +4657,7 @@ func (x *RehearsalReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RehearsalReport.ProtoReflect.Descriptor instead.
 func (*RehearsalReport) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RehearsalReport) GetService() string {
@@ -4526,7 +4726,7 @@ type Page struct {
 
 func (x *Page) Reset() {
 	*x = Page{}
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4538,7 +4738,7 @@ func (x *Page) String() string {
 func (*Page) ProtoMessage() {}
 
 func (x *Page) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4551,7 +4751,7 @@ func (x *Page) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Page.ProtoReflect.Descriptor instead.
 func (*Page) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Page) GetUrl() string {
@@ -4612,7 +4812,7 @@ type RouteOpinions struct {
 
 func (x *RouteOpinions) Reset() {
 	*x = RouteOpinions{}
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4624,7 +4824,7 @@ func (x *RouteOpinions) String() string {
 func (*RouteOpinions) ProtoMessage() {}
 
 func (x *RouteOpinions) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4637,7 +4837,7 @@ func (x *RouteOpinions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteOpinions.ProtoReflect.Descriptor instead.
 func (*RouteOpinions) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RouteOpinions) GetRoute() string {
@@ -4702,7 +4902,7 @@ type RoutingProblems struct {
 
 func (x *RoutingProblems) Reset() {
 	*x = RoutingProblems{}
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4714,7 +4914,7 @@ func (x *RoutingProblems) String() string {
 func (*RoutingProblems) ProtoMessage() {}
 
 func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4727,7 +4927,7 @@ func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoutingProblems.ProtoReflect.Descriptor instead.
 func (*RoutingProblems) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RoutingProblems) GetService() string {
@@ -4770,7 +4970,7 @@ type CertificateProblem struct {
 
 func (x *CertificateProblem) Reset() {
 	*x = CertificateProblem{}
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4782,7 +4982,7 @@ func (x *CertificateProblem) String() string {
 func (*CertificateProblem) ProtoMessage() {}
 
 func (x *CertificateProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4795,7 +4995,7 @@ func (x *CertificateProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateProblem.ProtoReflect.Descriptor instead.
 func (*CertificateProblem) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CertificateProblem) GetDomain() string {
@@ -4831,7 +5031,7 @@ type FlagUse struct {
 
 func (x *FlagUse) Reset() {
 	*x = FlagUse{}
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4843,7 +5043,7 @@ func (x *FlagUse) String() string {
 func (*FlagUse) ProtoMessage() {}
 
 func (x *FlagUse) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4856,7 +5056,7 @@ func (x *FlagUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagUse.ProtoReflect.Descriptor instead.
 func (*FlagUse) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *FlagUse) GetService() string {
@@ -4888,13 +5088,17 @@ type OpenCalls struct {
 	Streaming       bool                   `protobuf:"varint,4,opt,name=streaming,proto3" json:"streaming,omitempty"`                                    // established streams, as opposed to calls waiting for the endpoint
 	WaitingMs       uint64                 `protobuf:"varint,5,opt,name=waiting_ms,json=waitingMs,proto3" json:"waiting_ms,omitempty"`                   // how long they have been waiting; 0 for streams
 	OutsideBoundary bool                   `protobuf:"varint,6,opt,name=outside_boundary,json=outsideBoundary,proto3" json:"outside_boundary,omitempty"` // streams that the caller's boundary no longer allows, and that it cannot close
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Set while the snapshot has boundaries. Calls to different endpoints are then separate items.
+	EndpointId    string `protobuf:"bytes,7,opt,name=endpoint_id,json=endpointId,proto3" json:"endpoint_id,omitempty"`
+	ConfigVersion uint64 `protobuf:"varint,8,opt,name=config_version,json=configVersion,proto3" json:"config_version,omitempty"` // of a snapshot that had the endpoint
+	CallerService string `protobuf:"bytes,9,opt,name=caller_service,json=callerService,proto3" json:"caller_service,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *OpenCalls) Reset() {
 	*x = OpenCalls{}
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4906,7 +5110,7 @@ func (x *OpenCalls) String() string {
 func (*OpenCalls) ProtoMessage() {}
 
 func (x *OpenCalls) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4919,7 +5123,7 @@ func (x *OpenCalls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenCalls.ProtoReflect.Descriptor instead.
 func (*OpenCalls) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *OpenCalls) GetService() string {
@@ -4964,6 +5168,27 @@ func (x *OpenCalls) GetOutsideBoundary() bool {
 	return false
 }
 
+func (x *OpenCalls) GetEndpointId() string {
+	if x != nil {
+		return x.EndpointId
+	}
+	return ""
+}
+
+func (x *OpenCalls) GetConfigVersion() uint64 {
+	if x != nil {
+		return x.ConfigVersion
+	}
+	return 0
+}
+
+func (x *OpenCalls) GetCallerService() string {
+	if x != nil {
+		return x.CallerService
+	}
+	return ""
+}
+
 type CallOutcome struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -4991,7 +5216,7 @@ type CallOutcome struct {
 
 func (x *CallOutcome) Reset() {
 	*x = CallOutcome{}
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5003,7 +5228,7 @@ func (x *CallOutcome) String() string {
 func (*CallOutcome) ProtoMessage() {}
 
 func (x *CallOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5016,7 +5241,7 @@ func (x *CallOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
 func (*CallOutcome) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CallOutcome) GetService() string {
@@ -5155,7 +5380,7 @@ type Exposure struct {
 
 func (x *Exposure) Reset() {
 	*x = Exposure{}
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5167,7 +5392,7 @@ func (x *Exposure) String() string {
 func (*Exposure) ProtoMessage() {}
 
 func (x *Exposure) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5180,7 +5405,7 @@ func (x *Exposure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exposure.ProtoReflect.Descriptor instead.
 func (*Exposure) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Exposure) GetFlag() string {
@@ -5258,7 +5483,7 @@ type AuditEvent struct {
 
 func (x *AuditEvent) Reset() {
 	*x = AuditEvent{}
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5270,7 +5495,7 @@ func (x *AuditEvent) String() string {
 func (*AuditEvent) ProtoMessage() {}
 
 func (x *AuditEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5283,7 +5508,7 @@ func (x *AuditEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvent.ProtoReflect.Descriptor instead.
 func (*AuditEvent) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *AuditEvent) GetService() string {
@@ -5368,7 +5593,7 @@ type AppliedConfig struct {
 
 func (x *AppliedConfig) Reset() {
 	*x = AppliedConfig{}
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5380,7 +5605,7 @@ func (x *AppliedConfig) String() string {
 func (*AppliedConfig) ProtoMessage() {}
 
 func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5393,7 +5618,7 @@ func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedConfig.ProtoReflect.Descriptor instead.
 func (*AppliedConfig) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *AppliedConfig) GetService() string {
@@ -5442,7 +5667,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5454,7 +5679,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5467,7 +5692,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ReportAck) GetAcceptedSequence() uint64 {
@@ -5583,7 +5808,7 @@ type StartRolloutRequest struct {
 
 func (x *StartRolloutRequest) Reset() {
 	*x = StartRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5595,7 +5820,7 @@ func (x *StartRolloutRequest) String() string {
 func (*StartRolloutRequest) ProtoMessage() {}
 
 func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5608,7 +5833,7 @@ func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRolloutRequest.ProtoReflect.Descriptor instead.
 func (*StartRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *StartRolloutRequest) GetService() string {
@@ -5918,7 +6143,7 @@ type ExploreLogin struct {
 
 func (x *ExploreLogin) Reset() {
 	*x = ExploreLogin{}
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5930,7 +6155,7 @@ func (x *ExploreLogin) String() string {
 func (*ExploreLogin) ProtoMessage() {}
 
 func (x *ExploreLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5943,7 +6168,7 @@ func (x *ExploreLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExploreLogin.ProtoReflect.Descriptor instead.
 func (*ExploreLogin) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ExploreLogin) GetPage() string {
@@ -5978,7 +6203,7 @@ type RolloutStep struct {
 
 func (x *RolloutStep) Reset() {
 	*x = RolloutStep{}
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5990,7 +6215,7 @@ func (x *RolloutStep) String() string {
 func (*RolloutStep) ProtoMessage() {}
 
 func (x *RolloutStep) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6003,7 +6228,7 @@ func (x *RolloutStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStep.ProtoReflect.Descriptor instead.
 func (*RolloutStep) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RolloutStep) GetBasisPoints() uint32 {
@@ -6057,7 +6282,7 @@ type AnalysisQuery struct {
 
 func (x *AnalysisQuery) Reset() {
 	*x = AnalysisQuery{}
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6069,7 +6294,7 @@ func (x *AnalysisQuery) String() string {
 func (*AnalysisQuery) ProtoMessage() {}
 
 func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6082,7 +6307,7 @@ func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisQuery.ProtoReflect.Descriptor instead.
 func (*AnalysisQuery) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *AnalysisQuery) GetName() string {
@@ -6226,7 +6451,7 @@ type ControlRolloutRequest struct {
 
 func (x *ControlRolloutRequest) Reset() {
 	*x = ControlRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6238,7 +6463,7 @@ func (x *ControlRolloutRequest) String() string {
 func (*ControlRolloutRequest) ProtoMessage() {}
 
 func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6251,7 +6476,7 @@ func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ControlRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ControlRolloutRequest) GetService() string {
@@ -6322,7 +6547,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6334,7 +6559,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6347,7 +6572,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Alert) GetKind() Alert_Kind {
@@ -6460,7 +6685,7 @@ type RolloutStatus struct {
 
 func (x *RolloutStatus) Reset() {
 	*x = RolloutStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6472,7 +6697,7 @@ func (x *RolloutStatus) String() string {
 func (*RolloutStatus) ProtoMessage() {}
 
 func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6485,7 +6710,7 @@ func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStatus.ProtoReflect.Descriptor instead.
 func (*RolloutStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RolloutStatus) GetService() string {
@@ -6791,7 +7016,7 @@ type ReleaseSummary struct {
 
 func (x *ReleaseSummary) Reset() {
 	*x = ReleaseSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6803,7 +7028,7 @@ func (x *ReleaseSummary) String() string {
 func (*ReleaseSummary) ProtoMessage() {}
 
 func (x *ReleaseSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6816,7 +7041,7 @@ func (x *ReleaseSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseSummary.ProtoReflect.Descriptor instead.
 func (*ReleaseSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ReleaseSummary) GetLevel() ReleaseSummary_Level {
@@ -6917,7 +7142,7 @@ type BakeStatus struct {
 
 func (x *BakeStatus) Reset() {
 	*x = BakeStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6929,7 +7154,7 @@ func (x *BakeStatus) String() string {
 func (*BakeStatus) ProtoMessage() {}
 
 func (x *BakeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6942,7 +7167,7 @@ func (x *BakeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeStatus.ProtoReflect.Descriptor instead.
 func (*BakeStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *BakeStatus) GetVariant() string {
@@ -6994,7 +7219,7 @@ type AfterPromotionStatus struct {
 
 func (x *AfterPromotionStatus) Reset() {
 	*x = AfterPromotionStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7006,7 +7231,7 @@ func (x *AfterPromotionStatus) String() string {
 func (*AfterPromotionStatus) ProtoMessage() {}
 
 func (x *AfterPromotionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7019,7 +7244,7 @@ func (x *AfterPromotionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AfterPromotionStatus.ProtoReflect.Descriptor instead.
 func (*AfterPromotionStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *AfterPromotionStatus) GetVariant() string {
@@ -7072,7 +7297,7 @@ type AnalysisResult struct {
 
 func (x *AnalysisResult) Reset() {
 	*x = AnalysisResult{}
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7084,7 +7309,7 @@ func (x *AnalysisResult) String() string {
 func (*AnalysisResult) ProtoMessage() {}
 
 func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7097,7 +7322,7 @@ func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisResult.ProtoReflect.Descriptor instead.
 func (*AnalysisResult) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *AnalysisResult) GetName() string {
@@ -7215,7 +7440,7 @@ type VariantStats struct {
 
 func (x *VariantStats) Reset() {
 	*x = VariantStats{}
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7227,7 +7452,7 @@ func (x *VariantStats) String() string {
 func (*VariantStats) ProtoMessage() {}
 
 func (x *VariantStats) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7240,7 +7465,7 @@ func (x *VariantStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantStats.ProtoReflect.Descriptor instead.
 func (*VariantStats) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *VariantStats) GetVariant() string {
@@ -7319,7 +7544,7 @@ type RegisterArtifactRequest struct {
 
 func (x *RegisterArtifactRequest) Reset() {
 	*x = RegisterArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7331,7 +7556,7 @@ func (x *RegisterArtifactRequest) String() string {
 func (*RegisterArtifactRequest) ProtoMessage() {}
 
 func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7344,7 +7569,7 @@ func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterArtifactRequest.ProtoReflect.Descriptor instead.
 func (*RegisterArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RegisterArtifactRequest) GetService() string {
@@ -7397,7 +7622,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7409,7 +7634,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7422,7 +7647,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Artifact) GetService() string {
@@ -7486,7 +7711,7 @@ type CreateReleaseRequest struct {
 
 func (x *CreateReleaseRequest) Reset() {
 	*x = CreateReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7498,7 +7723,7 @@ func (x *CreateReleaseRequest) String() string {
 func (*CreateReleaseRequest) ProtoMessage() {}
 
 func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7511,7 +7736,7 @@ func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CreateReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *CreateReleaseRequest) GetService() string {
@@ -7557,7 +7782,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7569,7 +7794,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7582,7 +7807,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Release) GetService() string {
@@ -7654,7 +7879,7 @@ type StartDeploymentRequest struct {
 
 func (x *StartDeploymentRequest) Reset() {
 	*x = StartDeploymentRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7666,7 +7891,7 @@ func (x *StartDeploymentRequest) String() string {
 func (*StartDeploymentRequest) ProtoMessage() {}
 
 func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7679,7 +7904,7 @@ func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*StartDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *StartDeploymentRequest) GetReleaseId() string {
@@ -7755,7 +7980,7 @@ type Deployment struct {
 
 func (x *Deployment) Reset() {
 	*x = Deployment{}
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7767,7 +7992,7 @@ func (x *Deployment) String() string {
 func (*Deployment) ProtoMessage() {}
 
 func (x *Deployment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7780,7 +8005,7 @@ func (x *Deployment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
 func (*Deployment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Deployment) GetId() string {
@@ -7859,7 +8084,7 @@ type SetIngressRequest struct {
 
 func (x *SetIngressRequest) Reset() {
 	*x = SetIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7871,7 +8096,7 @@ func (x *SetIngressRequest) String() string {
 func (*SetIngressRequest) ProtoMessage() {}
 
 func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7884,7 +8109,7 @@ func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIngressRequest.ProtoReflect.Descriptor instead.
 func (*SetIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SetIngressRequest) GetService() string {
@@ -7934,7 +8159,7 @@ type SetSharedServiceRequest struct {
 
 func (x *SetSharedServiceRequest) Reset() {
 	*x = SetSharedServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7946,7 +8171,7 @@ func (x *SetSharedServiceRequest) String() string {
 func (*SetSharedServiceRequest) ProtoMessage() {}
 
 func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7959,7 +8184,7 @@ func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSharedServiceRequest.ProtoReflect.Descriptor instead.
 func (*SetSharedServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *SetSharedServiceRequest) GetService() string {
@@ -8013,7 +8238,7 @@ type SetServicePolicyRequest struct {
 
 func (x *SetServicePolicyRequest) Reset() {
 	*x = SetServicePolicyRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8025,7 +8250,7 @@ func (x *SetServicePolicyRequest) String() string {
 func (*SetServicePolicyRequest) ProtoMessage() {}
 
 func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8038,7 +8263,7 @@ func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetServicePolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetServicePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *SetServicePolicyRequest) GetService() string {
@@ -8148,7 +8373,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8160,7 +8385,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8173,7 +8398,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *GetStatusRequest) GetService() string {
@@ -8210,7 +8435,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8222,7 +8447,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8235,7 +8460,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *StatusReply) GetConfig() *ConfigSnapshot {
@@ -8381,7 +8606,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8393,7 +8618,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8406,7 +8631,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ServiceHealth) GetSummary() string {
@@ -8480,7 +8705,7 @@ type Outage struct {
 
 func (x *Outage) Reset() {
 	*x = Outage{}
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8492,7 +8717,7 @@ func (x *Outage) String() string {
 func (*Outage) ProtoMessage() {}
 
 func (x *Outage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8505,7 +8730,7 @@ func (x *Outage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outage.ProtoReflect.Descriptor instead.
 func (*Outage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Outage) GetSinceUnix() int64 {
@@ -8565,7 +8790,7 @@ type CallerStatus struct {
 
 func (x *CallerStatus) Reset() {
 	*x = CallerStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8577,7 +8802,7 @@ func (x *CallerStatus) String() string {
 func (*CallerStatus) ProtoMessage() {}
 
 func (x *CallerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8590,7 +8815,7 @@ func (x *CallerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerStatus.ProtoReflect.Descriptor instead.
 func (*CallerStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *CallerStatus) GetId() string {
@@ -8654,7 +8879,7 @@ type EndpointError struct {
 
 func (x *EndpointError) Reset() {
 	*x = EndpointError{}
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8666,7 +8891,7 @@ func (x *EndpointError) String() string {
 func (*EndpointError) ProtoMessage() {}
 
 func (x *EndpointError) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8679,7 +8904,7 @@ func (x *EndpointError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointError.ProtoReflect.Descriptor instead.
 func (*EndpointError) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *EndpointError) GetEndpointId() string {
@@ -8722,7 +8947,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8734,7 +8959,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8747,7 +8972,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -8789,7 +9014,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8801,7 +9026,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8814,7 +9039,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -8906,7 +9131,7 @@ type ServicePolicy struct {
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8918,7 +9143,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8931,7 +9156,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -9024,7 +9249,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9036,7 +9261,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9049,7 +9274,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -9100,7 +9325,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9112,7 +9337,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9125,7 +9350,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -9175,7 +9400,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9187,7 +9412,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9200,7 +9425,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Ingress) GetService() string {
@@ -9241,7 +9466,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9253,7 +9478,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9266,7 +9491,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -9292,7 +9517,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9304,7 +9529,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9317,7 +9542,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -9338,7 +9563,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9350,7 +9575,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9363,7 +9588,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *SharedService) GetService() string {
@@ -9396,7 +9621,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9408,7 +9633,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9421,7 +9646,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -9440,7 +9665,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9452,7 +9677,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9465,7 +9690,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -9484,7 +9709,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9496,7 +9721,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9509,7 +9734,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -9528,7 +9753,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9540,7 +9765,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9553,7 +9778,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -9573,7 +9798,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9585,7 +9810,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9598,7 +9823,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -9625,7 +9850,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9637,7 +9862,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9650,7 +9875,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -9677,7 +9902,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9689,7 +9914,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9702,7 +9927,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -9727,7 +9952,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9739,7 +9964,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9752,7 +9977,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
 }
 
 type ListServicesReply struct {
@@ -9764,7 +9989,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9776,7 +10001,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9789,7 +10014,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -9814,7 +10039,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9826,7 +10051,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9839,7 +10064,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -9904,7 +10129,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9916,7 +10141,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9929,7 +10154,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -10006,7 +10231,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10018,7 +10243,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10031,7 +10256,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Comparison) GetAll() *ComparedTraffic {
@@ -10183,7 +10408,7 @@ type SuspectedRoute struct {
 
 func (x *SuspectedRoute) Reset() {
 	*x = SuspectedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10195,7 +10420,7 @@ func (x *SuspectedRoute) String() string {
 func (*SuspectedRoute) ProtoMessage() {}
 
 func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10208,7 +10433,7 @@ func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuspectedRoute.ProtoReflect.Descriptor instead.
 func (*SuspectedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *SuspectedRoute) GetRoute() string {
@@ -10322,7 +10547,7 @@ type FailedRoute struct {
 
 func (x *FailedRoute) Reset() {
 	*x = FailedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10334,7 +10559,7 @@ func (x *FailedRoute) String() string {
 func (*FailedRoute) ProtoMessage() {}
 
 func (x *FailedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10347,7 +10572,7 @@ func (x *FailedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedRoute.ProtoReflect.Descriptor instead.
 func (*FailedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *FailedRoute) GetRoute() string {
@@ -10477,7 +10702,7 @@ type ComparedTraffic struct {
 
 func (x *ComparedTraffic) Reset() {
 	*x = ComparedTraffic{}
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10489,7 +10714,7 @@ func (x *ComparedTraffic) String() string {
 func (*ComparedTraffic) ProtoMessage() {}
 
 func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10502,7 +10727,7 @@ func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedTraffic.ProtoReflect.Descriptor instead.
 func (*ComparedTraffic) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ComparedTraffic) GetRoute() string {
@@ -10546,7 +10771,7 @@ type ComparedPeriod struct {
 
 func (x *ComparedPeriod) Reset() {
 	*x = ComparedPeriod{}
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10558,7 +10783,7 @@ func (x *ComparedPeriod) String() string {
 func (*ComparedPeriod) ProtoMessage() {}
 
 func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10571,7 +10796,7 @@ func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedPeriod.ProtoReflect.Descriptor instead.
 func (*ComparedPeriod) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ComparedPeriod) GetBasisPoints() uint32 {
@@ -10623,7 +10848,7 @@ type Cohort struct {
 
 func (x *Cohort) Reset() {
 	*x = Cohort{}
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10635,7 +10860,7 @@ func (x *Cohort) String() string {
 func (*Cohort) ProtoMessage() {}
 
 func (x *Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10648,7 +10873,7 @@ func (x *Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cohort.ProtoReflect.Descriptor instead.
 func (*Cohort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Cohort) GetRequests() uint64 {
@@ -10732,7 +10957,7 @@ type SymptomCount struct {
 
 func (x *SymptomCount) Reset() {
 	*x = SymptomCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[97]
+	mi := &file_dona_v1_control_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10744,7 +10969,7 @@ func (x *SymptomCount) String() string {
 func (*SymptomCount) ProtoMessage() {}
 
 func (x *SymptomCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[97]
+	mi := &file_dona_v1_control_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10757,7 +10982,7 @@ func (x *SymptomCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymptomCount.ProtoReflect.Descriptor instead.
 func (*SymptomCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{97}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SymptomCount) GetSymptom() string {
@@ -10873,7 +11098,7 @@ type CallSample struct {
 
 func (x *CallSample) Reset() {
 	*x = CallSample{}
-	mi := &file_dona_v1_control_proto_msgTypes[98]
+	mi := &file_dona_v1_control_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10885,7 +11110,7 @@ func (x *CallSample) String() string {
 func (*CallSample) ProtoMessage() {}
 
 func (x *CallSample) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[98]
+	mi := &file_dona_v1_control_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10898,7 +11123,7 @@ func (x *CallSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallSample.ProtoReflect.Descriptor instead.
 func (*CallSample) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{98}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *CallSample) GetBasisPoints() uint32 {
@@ -11132,7 +11357,7 @@ type ShapeChange struct {
 
 func (x *ShapeChange) Reset() {
 	*x = ShapeChange{}
-	mi := &file_dona_v1_control_proto_msgTypes[99]
+	mi := &file_dona_v1_control_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11144,7 +11369,7 @@ func (x *ShapeChange) String() string {
 func (*ShapeChange) ProtoMessage() {}
 
 func (x *ShapeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[99]
+	mi := &file_dona_v1_control_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11157,7 +11382,7 @@ func (x *ShapeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeChange.ProtoReflect.Descriptor instead.
 func (*ShapeChange) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{99}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ShapeChange) GetField() string {
@@ -11195,7 +11420,7 @@ type ShapeObservation struct {
 
 func (x *ShapeObservation) Reset() {
 	*x = ShapeObservation{}
-	mi := &file_dona_v1_control_proto_msgTypes[100]
+	mi := &file_dona_v1_control_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11207,7 +11432,7 @@ func (x *ShapeObservation) String() string {
 func (*ShapeObservation) ProtoMessage() {}
 
 func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[100]
+	mi := &file_dona_v1_control_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11220,7 +11445,7 @@ func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeObservation.ProtoReflect.Descriptor instead.
 func (*ShapeObservation) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{100}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ShapeObservation) GetId() uint32 {
@@ -11269,7 +11494,7 @@ type ReleaseSummary_Evidence struct {
 
 func (x *ReleaseSummary_Evidence) Reset() {
 	*x = ReleaseSummary_Evidence{}
-	mi := &file_dona_v1_control_proto_msgTypes[103]
+	mi := &file_dona_v1_control_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11281,7 +11506,7 @@ func (x *ReleaseSummary_Evidence) String() string {
 func (*ReleaseSummary_Evidence) ProtoMessage() {}
 
 func (x *ReleaseSummary_Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[103]
+	mi := &file_dona_v1_control_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11294,7 +11519,7 @@ func (x *ReleaseSummary_Evidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseSummary_Evidence.ProtoReflect.Descriptor instead.
 func (*ReleaseSummary_Evidence) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 0}
 }
 
 func (x *ReleaseSummary_Evidence) GetLabel() string {
@@ -11331,7 +11556,7 @@ type ReleaseSummary_Action struct {
 
 func (x *ReleaseSummary_Action) Reset() {
 	*x = ReleaseSummary_Action{}
-	mi := &file_dona_v1_control_proto_msgTypes[104]
+	mi := &file_dona_v1_control_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11343,7 +11568,7 @@ func (x *ReleaseSummary_Action) String() string {
 func (*ReleaseSummary_Action) ProtoMessage() {}
 
 func (x *ReleaseSummary_Action) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[104]
+	mi := &file_dona_v1_control_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11356,7 +11581,7 @@ func (x *ReleaseSummary_Action) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseSummary_Action.ProtoReflect.Descriptor instead.
 func (*ReleaseSummary_Action) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 1}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 1}
 }
 
 func (x *ReleaseSummary_Action) GetKind() ReleaseSummary_Action_Kind {
@@ -11458,7 +11683,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\blease_id\x18\x01 \x01(\tR\aleaseId\x12\x1e\n" +
 	"\n" +
 	"heartbeats\x18\x02 \x01(\x04R\n" +
-	"heartbeats\"\xf5\x02\n" +
+	"heartbeats\"\x9a\x03\n" +
 	"\x12WatchConfigRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1b\n" +
 	"\tclient_id\x18\x02 \x01(\tR\bclientId\x12!\n" +
@@ -11471,7 +11696,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vlistener_id\x18\t \x01(\tR\n" +
 	"listenerId\x12+\n" +
 	"\x11supports_previews\x18\n" +
-	" \x01(\bR\x10supportsPreviews\"\xb5\t\n" +
+	" \x01(\bR\x10supportsPreviews\x12#\n" +
+	"\rsends_account\x18\v \x01(\bR\fsendsAccount\"\xb5\t\n" +
 	"\x0eConfigSnapshot\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12/\n" +
@@ -11678,7 +11904,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vdescription\x18\x01 \x01(\tR\vdescription\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x1f\n" +
 	"\vserver_only\x18\x03 \x01(\bR\n" +
-	"serverOnly\"\xe7\x05\n" +
+	"serverOnly\"\x97\x06\n" +
 	"\n" +
 	"StatsBatch\x12*\n" +
 	"\x05calls\x18\x01 \x03(\v2\x14.dona.v1.CallOutcomeR\x05calls\x12/\n" +
@@ -11703,8 +11929,27 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"rehearsals\x18\x0f \x03(\v2\x18.dona.v1.RehearsalReportR\n" +
 	"rehearsals\x12(\n" +
 	"\rcaller_region\x18\x10 \x01(\tH\x00R\fcallerRegion\x88\x01\x01\x12\x18\n" +
-	"\adropped\x18\x11 \x01(\x04R\adroppedB\x10\n" +
-	"\x0e_caller_region\"\xc3\x01\n" +
+	"\adropped\x18\x11 \x01(\x04R\adropped\x12.\n" +
+	"\aaccount\x18\x12 \x01(\v2\x14.dona.v1.CallAccountR\aaccountB\x10\n" +
+	"\x0e_caller_region\"\xfe\x03\n" +
+	"\vCallAccount\x12\x14\n" +
+	"\x05calls\x18\x01 \x01(\x04R\x05calls\x12&\n" +
+	"\x0fstarted_unix_ms\x18\x02 \x01(\x03R\rstartedUnixMs\x12&\n" +
+	"\x0fthrough_unix_ms\x18\x03 \x01(\x03R\rthroughUnixMs\x127\n" +
+	"\x18previous_through_unix_ms\x18\x04 \x01(\x03R\x15previousThroughUnixMs\x12%\n" +
+	"\x0eoldest_version\x18\x05 \x01(\x04R\roldestVersion\x12'\n" +
+	"\x0fexempt_services\x18\x06 \x03(\tR\x0eexemptServices\x120\n" +
+	"\x05state\x18\a \x01(\x0e2\x1a.dona.v1.CallAccount.StateR\x05state\x123\n" +
+	"\x16stopped_before_unix_ms\x18\b \x01(\x03R\x13stoppedBeforeUnixMs\x12\x1f\n" +
+	"\vlistener_id\x18\t \x01(\tR\n" +
+	"listenerId\x12\x18\n" +
+	"\amachine\x18\n" +
+	" \x01(\tR\amachine\x12\x10\n" +
+	"\x03pod\x18\v \x01(\tR\x03pod\"L\n" +
+	"\x05State\x12\x15\n" +
+	"\x11STATE_UNSPECIFIED\x10\x00\x12\x13\n" +
+	"\x0fSTATE_SHUT_DOWN\x10\x01\x12\x17\n" +
+	"\x13STATE_FOUND_STOPPED\x10\x02\"\xc3\x01\n" +
 	"\n" +
 	"RouteWatch\x12(\n" +
 	"\x05tests\x18\x01 \x03(\v2\x12.dona.v1.RouteTestR\x05tests\x12%\n" +
@@ -11776,7 +12021,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04flag\x18\x02 \x01(\tR\x04flag\x12\x1f\n" +
 	"\vtype_errors\x18\x03 \x01(\rR\n" +
-	"typeErrors\"\xbd\x01\n" +
+	"typeErrors\"\xac\x02\n" +
 	"\tOpenCalls\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12\x14\n" +
@@ -11784,7 +12029,11 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\tstreaming\x18\x04 \x01(\bR\tstreaming\x12\x1d\n" +
 	"\n" +
 	"waiting_ms\x18\x05 \x01(\x04R\twaitingMs\x12)\n" +
-	"\x10outside_boundary\x18\x06 \x01(\bR\x0foutsideBoundary\"\x97\x04\n" +
+	"\x10outside_boundary\x18\x06 \x01(\bR\x0foutsideBoundary\x12\x1f\n" +
+	"\vendpoint_id\x18\a \x01(\tR\n" +
+	"endpointId\x12%\n" +
+	"\x0econfig_version\x18\b \x01(\x04R\rconfigVersion\x12%\n" +
+	"\x0ecaller_service\x18\t \x01(\tR\rcallerService\"\x97\x04\n" +
 	"\vCallOutcome\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12\x1f\n" +
@@ -12648,8 +12897,8 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 	return file_dona_v1_control_proto_rawDescData
 }
 
-var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 24)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 110)
+var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 25)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 111)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -12661,327 +12910,331 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(LastResortEndpoint_Cause)(0),        // 7: dona.v1.LastResortEndpoint.Cause
 	(Condition_Operator)(0),              // 8: dona.v1.Condition.Operator
 	(TargetingRule_Operator)(0),          // 9: dona.v1.TargetingRule.Operator
-	(AuditEvent_Decision)(0),             // 10: dona.v1.AuditEvent.Decision
-	(AnalysisQuery_When)(0),              // 11: dona.v1.AnalysisQuery.When
-	(ControlRolloutRequest_Action)(0),    // 12: dona.v1.ControlRolloutRequest.Action
-	(Alert_Kind)(0),                      // 13: dona.v1.Alert.Kind
-	(RolloutStatus_Cause)(0),             // 14: dona.v1.RolloutStatus.Cause
-	(RolloutStatus_State)(0),             // 15: dona.v1.RolloutStatus.State
-	(ReleaseSummary_Level)(0),            // 16: dona.v1.ReleaseSummary.Level
-	(ReleaseSummary_Action_Kind)(0),      // 17: dona.v1.ReleaseSummary.Action.Kind
-	(AfterPromotionStatus_State)(0),      // 18: dona.v1.AfterPromotionStatus.State
-	(AnalysisResult_Cause)(0),            // 19: dona.v1.AnalysisResult.Cause
-	(StartDeploymentRequest_Strategy)(0), // 20: dona.v1.StartDeploymentRequest.Strategy
-	(Deployment_State)(0),                // 21: dona.v1.Deployment.State
-	(EndpointHealth_State)(0),            // 22: dona.v1.EndpointHealth.State
-	(ShapeObservation_Result)(0),         // 23: dona.v1.ShapeObservation.Result
-	(*Empty)(nil),                        // 24: dona.v1.Empty
-	(*EndpointHeartbeat)(nil),            // 25: dona.v1.EndpointHeartbeat
-	(*ErrorCounts)(nil),                  // 26: dona.v1.ErrorCounts
-	(*UncaughtError)(nil),                // 27: dona.v1.UncaughtError
-	(*GetDrainStatusRequest)(nil),        // 28: dona.v1.GetDrainStatusRequest
-	(*DrainStatus)(nil),                  // 29: dona.v1.DrainStatus
-	(*RegisterAck)(nil),                  // 30: dona.v1.RegisterAck
-	(*WatchConfigRequest)(nil),           // 31: dona.v1.WatchConfigRequest
-	(*ConfigSnapshot)(nil),               // 32: dona.v1.ConfigSnapshot
-	(*Boundaries)(nil),                   // 33: dona.v1.Boundaries
-	(*PreviewTarget)(nil),                // 34: dona.v1.PreviewTarget
-	(*LastResort)(nil),                   // 35: dona.v1.LastResort
-	(*LastResortEndpoint)(nil),           // 36: dona.v1.LastResortEndpoint
-	(*Endpoint)(nil),                     // 37: dona.v1.Endpoint
-	(*VariantWeight)(nil),                // 38: dona.v1.VariantWeight
-	(*Route)(nil),                        // 39: dona.v1.Route
-	(*SetWeightsRequest)(nil),            // 40: dona.v1.SetWeightsRequest
-	(*VariantShare)(nil),                 // 41: dona.v1.VariantShare
-	(*ResidencyPolicy)(nil),              // 42: dona.v1.ResidencyPolicy
-	(*FlagRule)(nil),                     // 43: dona.v1.FlagRule
-	(*FlagValue)(nil),                    // 44: dona.v1.FlagValue
-	(*Condition)(nil),                    // 45: dona.v1.Condition
-	(*Bucketing)(nil),                    // 46: dona.v1.Bucketing
-	(*SplitShare)(nil),                   // 47: dona.v1.SplitShare
-	(*TargetingRule)(nil),                // 48: dona.v1.TargetingRule
-	(*SetFlagRequest)(nil),               // 49: dona.v1.SetFlagRequest
-	(*FlagInfo)(nil),                     // 50: dona.v1.FlagInfo
-	(*StatsBatch)(nil),                   // 51: dona.v1.StatsBatch
-	(*RouteWatch)(nil),                   // 52: dona.v1.RouteWatch
-	(*RouteTest)(nil),                    // 53: dona.v1.RouteTest
-	(*RehearsalSettings)(nil),            // 54: dona.v1.RehearsalSettings
-	(*BakeSettings)(nil),                 // 55: dona.v1.BakeSettings
-	(*RehearsalReport)(nil),              // 56: dona.v1.RehearsalReport
-	(*Page)(nil),                         // 57: dona.v1.Page
-	(*RouteOpinions)(nil),                // 58: dona.v1.RouteOpinions
-	(*RoutingProblems)(nil),              // 59: dona.v1.RoutingProblems
-	(*CertificateProblem)(nil),           // 60: dona.v1.CertificateProblem
-	(*FlagUse)(nil),                      // 61: dona.v1.FlagUse
-	(*OpenCalls)(nil),                    // 62: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 63: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 64: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 65: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 66: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 67: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 68: dona.v1.StartRolloutRequest
-	(*ExploreLogin)(nil),                 // 69: dona.v1.ExploreLogin
-	(*RolloutStep)(nil),                  // 70: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 71: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 72: dona.v1.ControlRolloutRequest
-	(*Alert)(nil),                        // 73: dona.v1.Alert
-	(*RolloutStatus)(nil),                // 74: dona.v1.RolloutStatus
-	(*ReleaseSummary)(nil),               // 75: dona.v1.ReleaseSummary
-	(*BakeStatus)(nil),                   // 76: dona.v1.BakeStatus
-	(*AfterPromotionStatus)(nil),         // 77: dona.v1.AfterPromotionStatus
-	(*AnalysisResult)(nil),               // 78: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 79: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 80: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 81: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 82: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 83: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 84: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 85: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 86: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 87: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 88: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 89: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 90: dona.v1.StatusReply
-	(*ServiceHealth)(nil),                // 91: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 92: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 93: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 94: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 95: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 96: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 97: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 98: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 99: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 100: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 101: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 102: dona.v1.IngressRules
-	(*SharedService)(nil),                // 103: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 104: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 105: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 106: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 107: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 108: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 109: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 110: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 111: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 112: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 113: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 114: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 115: dona.v1.Comparison
-	(*SuspectedRoute)(nil),               // 116: dona.v1.SuspectedRoute
-	(*FailedRoute)(nil),                  // 117: dona.v1.FailedRoute
-	(*ComparedTraffic)(nil),              // 118: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 119: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 120: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 121: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 122: dona.v1.CallSample
-	(*ShapeChange)(nil),                  // 123: dona.v1.ShapeChange
-	(*ShapeObservation)(nil),             // 124: dona.v1.ShapeObservation
-	nil,                                  // 125: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 126: dona.v1.Boundaries.ByRegionEntry
-	(*ReleaseSummary_Evidence)(nil),      // 127: dona.v1.ReleaseSummary.Evidence
-	(*ReleaseSummary_Action)(nil),        // 128: dona.v1.ReleaseSummary.Action
-	nil,                                  // 129: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 130: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 131: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 132: dona.v1.Release.ConfigEntry
-	nil,                                  // 133: dona.v1.StatusReply.VariantImagesEntry
-	(*Plan)(nil),                         // 134: dona.v1.Plan
-	(*fieldmaskpb.FieldMask)(nil),        // 135: google.protobuf.FieldMask
-	(*structpb.Struct)(nil),              // 136: google.protobuf.Struct
+	(CallAccount_State)(0),               // 10: dona.v1.CallAccount.State
+	(AuditEvent_Decision)(0),             // 11: dona.v1.AuditEvent.Decision
+	(AnalysisQuery_When)(0),              // 12: dona.v1.AnalysisQuery.When
+	(ControlRolloutRequest_Action)(0),    // 13: dona.v1.ControlRolloutRequest.Action
+	(Alert_Kind)(0),                      // 14: dona.v1.Alert.Kind
+	(RolloutStatus_Cause)(0),             // 15: dona.v1.RolloutStatus.Cause
+	(RolloutStatus_State)(0),             // 16: dona.v1.RolloutStatus.State
+	(ReleaseSummary_Level)(0),            // 17: dona.v1.ReleaseSummary.Level
+	(ReleaseSummary_Action_Kind)(0),      // 18: dona.v1.ReleaseSummary.Action.Kind
+	(AfterPromotionStatus_State)(0),      // 19: dona.v1.AfterPromotionStatus.State
+	(AnalysisResult_Cause)(0),            // 20: dona.v1.AnalysisResult.Cause
+	(StartDeploymentRequest_Strategy)(0), // 21: dona.v1.StartDeploymentRequest.Strategy
+	(Deployment_State)(0),                // 22: dona.v1.Deployment.State
+	(EndpointHealth_State)(0),            // 23: dona.v1.EndpointHealth.State
+	(ShapeObservation_Result)(0),         // 24: dona.v1.ShapeObservation.Result
+	(*Empty)(nil),                        // 25: dona.v1.Empty
+	(*EndpointHeartbeat)(nil),            // 26: dona.v1.EndpointHeartbeat
+	(*ErrorCounts)(nil),                  // 27: dona.v1.ErrorCounts
+	(*UncaughtError)(nil),                // 28: dona.v1.UncaughtError
+	(*GetDrainStatusRequest)(nil),        // 29: dona.v1.GetDrainStatusRequest
+	(*DrainStatus)(nil),                  // 30: dona.v1.DrainStatus
+	(*RegisterAck)(nil),                  // 31: dona.v1.RegisterAck
+	(*WatchConfigRequest)(nil),           // 32: dona.v1.WatchConfigRequest
+	(*ConfigSnapshot)(nil),               // 33: dona.v1.ConfigSnapshot
+	(*Boundaries)(nil),                   // 34: dona.v1.Boundaries
+	(*PreviewTarget)(nil),                // 35: dona.v1.PreviewTarget
+	(*LastResort)(nil),                   // 36: dona.v1.LastResort
+	(*LastResortEndpoint)(nil),           // 37: dona.v1.LastResortEndpoint
+	(*Endpoint)(nil),                     // 38: dona.v1.Endpoint
+	(*VariantWeight)(nil),                // 39: dona.v1.VariantWeight
+	(*Route)(nil),                        // 40: dona.v1.Route
+	(*SetWeightsRequest)(nil),            // 41: dona.v1.SetWeightsRequest
+	(*VariantShare)(nil),                 // 42: dona.v1.VariantShare
+	(*ResidencyPolicy)(nil),              // 43: dona.v1.ResidencyPolicy
+	(*FlagRule)(nil),                     // 44: dona.v1.FlagRule
+	(*FlagValue)(nil),                    // 45: dona.v1.FlagValue
+	(*Condition)(nil),                    // 46: dona.v1.Condition
+	(*Bucketing)(nil),                    // 47: dona.v1.Bucketing
+	(*SplitShare)(nil),                   // 48: dona.v1.SplitShare
+	(*TargetingRule)(nil),                // 49: dona.v1.TargetingRule
+	(*SetFlagRequest)(nil),               // 50: dona.v1.SetFlagRequest
+	(*FlagInfo)(nil),                     // 51: dona.v1.FlagInfo
+	(*StatsBatch)(nil),                   // 52: dona.v1.StatsBatch
+	(*CallAccount)(nil),                  // 53: dona.v1.CallAccount
+	(*RouteWatch)(nil),                   // 54: dona.v1.RouteWatch
+	(*RouteTest)(nil),                    // 55: dona.v1.RouteTest
+	(*RehearsalSettings)(nil),            // 56: dona.v1.RehearsalSettings
+	(*BakeSettings)(nil),                 // 57: dona.v1.BakeSettings
+	(*RehearsalReport)(nil),              // 58: dona.v1.RehearsalReport
+	(*Page)(nil),                         // 59: dona.v1.Page
+	(*RouteOpinions)(nil),                // 60: dona.v1.RouteOpinions
+	(*RoutingProblems)(nil),              // 61: dona.v1.RoutingProblems
+	(*CertificateProblem)(nil),           // 62: dona.v1.CertificateProblem
+	(*FlagUse)(nil),                      // 63: dona.v1.FlagUse
+	(*OpenCalls)(nil),                    // 64: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 65: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 66: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 67: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 68: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 69: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 70: dona.v1.StartRolloutRequest
+	(*ExploreLogin)(nil),                 // 71: dona.v1.ExploreLogin
+	(*RolloutStep)(nil),                  // 72: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 73: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 74: dona.v1.ControlRolloutRequest
+	(*Alert)(nil),                        // 75: dona.v1.Alert
+	(*RolloutStatus)(nil),                // 76: dona.v1.RolloutStatus
+	(*ReleaseSummary)(nil),               // 77: dona.v1.ReleaseSummary
+	(*BakeStatus)(nil),                   // 78: dona.v1.BakeStatus
+	(*AfterPromotionStatus)(nil),         // 79: dona.v1.AfterPromotionStatus
+	(*AnalysisResult)(nil),               // 80: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 81: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 82: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 83: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 84: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 85: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 86: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 87: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 88: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 89: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 90: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 91: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 92: dona.v1.StatusReply
+	(*ServiceHealth)(nil),                // 93: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 94: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 95: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 96: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 97: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 98: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 99: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 100: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 101: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 102: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 103: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 104: dona.v1.IngressRules
+	(*SharedService)(nil),                // 105: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 106: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 107: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 108: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 109: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 110: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 111: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 112: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 113: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 114: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 115: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 116: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 117: dona.v1.Comparison
+	(*SuspectedRoute)(nil),               // 118: dona.v1.SuspectedRoute
+	(*FailedRoute)(nil),                  // 119: dona.v1.FailedRoute
+	(*ComparedTraffic)(nil),              // 120: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 121: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 122: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 123: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 124: dona.v1.CallSample
+	(*ShapeChange)(nil),                  // 125: dona.v1.ShapeChange
+	(*ShapeObservation)(nil),             // 126: dona.v1.ShapeObservation
+	nil,                                  // 127: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 128: dona.v1.Boundaries.ByRegionEntry
+	(*ReleaseSummary_Evidence)(nil),      // 129: dona.v1.ReleaseSummary.Evidence
+	(*ReleaseSummary_Action)(nil),        // 130: dona.v1.ReleaseSummary.Action
+	nil,                                  // 131: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 132: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 133: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 134: dona.v1.Release.ConfigEntry
+	nil,                                  // 135: dona.v1.StatusReply.VariantImagesEntry
+	(*Plan)(nil),                         // 136: dona.v1.Plan
+	(*fieldmaskpb.FieldMask)(nil),        // 137: google.protobuf.FieldMask
+	(*structpb.Struct)(nil),              // 138: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	125, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
-	26,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
-	27,  // 2: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
-	37,  // 3: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	38,  // 4: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	43,  // 5: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	42,  // 6: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	134, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	127, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	27,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
+	28,  // 2: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
+	38,  // 3: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	39,  // 4: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	44,  // 5: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	43,  // 6: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	136, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	5,   // 8: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	6,   // 9: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	35,  // 10: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	54,  // 11: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
-	34,  // 12: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
-	52,  // 13: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
-	33,  // 14: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
-	126, // 15: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
-	36,  // 16: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
-	38,  // 17: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
-	37,  // 18: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	36,  // 10: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
+	56,  // 11: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
+	35,  // 12: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
+	54,  // 13: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
+	34,  // 14: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
+	128, // 15: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
+	37,  // 16: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	39,  // 17: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	38,  // 18: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
 	7,   // 19: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
-	39,  // 20: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
-	41,  // 21: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	48,  // 22: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	40,  // 20: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
+	42,  // 21: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	49,  // 22: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
 	0,   // 23: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	44,  // 24: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	45,  // 25: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	45,  // 24: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	46,  // 25: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
 	8,   // 26: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	46,  // 27: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	47,  // 27: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
 	9,   // 28: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	45,  // 29: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	47,  // 30: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	46,  // 31: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	43,  // 32: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	50,  // 33: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	63,  // 34: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	64,  // 35: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	65,  // 36: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	66,  // 37: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	63,  // 38: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	62,  // 39: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	61,  // 40: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	59,  // 41: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
-	56,  // 42: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
-	53,  // 43: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
-	55,  // 44: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
-	57,  // 45: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
-	58,  // 46: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
-	58,  // 47: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
-	60,  // 48: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	122, // 49: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
-	1,   // 50: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	10,  // 51: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	71,  // 52: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	70,  // 53: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	39,  // 54: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	69,  // 55: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
-	135, // 56: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
-	136, // 57: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	11,  // 58: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
-	12,  // 59: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	13,  // 60: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
-	15,  // 61: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	78,  // 62: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	70,  // 63: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	76,  // 64: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
-	77,  // 65: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
-	75,  // 66: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
-	14,  // 67: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
-	73,  // 68: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
-	73,  // 69: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
-	16,  // 70: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
-	127, // 71: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
-	128, // 72: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
-	18,  // 73: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
-	2,   // 74: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	19,  // 75: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
-	129, // 76: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	130, // 77: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	131, // 78: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	132, // 79: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	20,  // 80: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	68,  // 81: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	20,  // 82: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	21,  // 83: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	42,  // 84: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	136, // 85: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	136, // 86: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	32,  // 87: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	74,  // 88: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	79,  // 89: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	85,  // 90: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	99,  // 91: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	100, // 92: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	103, // 93: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	98,  // 94: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	97,  // 95: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	95,  // 96: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	133, // 97: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	37,  // 98: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	91,  // 99: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	92,  // 100: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	93,  // 101: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	94,  // 102: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	96,  // 103: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	22,  // 104: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	42,  // 105: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	136, // 106: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	136, // 107: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 108: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	66,  // 109: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	100, // 110: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	81,  // 111: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	83,  // 112: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	118, // 113: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	118, // 114: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	118, // 115: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	118, // 116: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	118, // 117: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	118, // 118: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	118, // 119: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	58,  // 120: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	117, // 121: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	116, // 122: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
-	27,  // 123: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
-	118, // 124: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
-	123, // 125: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
-	4,   // 126: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	120, // 127: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	120, // 128: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	119, // 129: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	120, // 130: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	120, // 131: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	121, // 132: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	4,   // 133: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	3,   // 134: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
-	124, // 135: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
-	123, // 136: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
-	23,  // 137: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
-	17,  // 138: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
-	25,  // 139: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	31,  // 140: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	51,  // 141: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	101, // 142: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	28,  // 143: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	49,  // 144: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	68,  // 145: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	72,  // 146: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	40,  // 147: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	80,  // 148: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	82,  // 149: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	84,  // 150: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	86,  // 151: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	87,  // 152: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	88,  // 153: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	89,  // 154: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	89,  // 155: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	111, // 156: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	104, // 157: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	106, // 158: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	108, // 159: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	109, // 160: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	110, // 161: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	113, // 162: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	30,  // 163: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	32,  // 164: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	67,  // 165: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	102, // 166: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	29,  // 167: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	24,  // 168: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	24,  // 169: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	74,  // 170: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	24,  // 171: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	81,  // 172: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	83,  // 173: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	85,  // 174: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	24,  // 175: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	24,  // 176: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	24,  // 177: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	90,  // 178: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	90,  // 179: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	112, // 180: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	105, // 181: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	107, // 182: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	24,  // 183: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	24,  // 184: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	24,  // 185: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	114, // 186: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	163, // [163:187] is the sub-list for method output_type
-	139, // [139:163] is the sub-list for method input_type
-	139, // [139:139] is the sub-list for extension type_name
-	139, // [139:139] is the sub-list for extension extendee
-	0,   // [0:139] is the sub-list for field type_name
+	46,  // 29: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	48,  // 30: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	47,  // 31: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	44,  // 32: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	51,  // 33: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
+	65,  // 34: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	66,  // 35: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	67,  // 36: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	68,  // 37: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	65,  // 38: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	64,  // 39: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	63,  // 40: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	61,  // 41: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	58,  // 42: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
+	53,  // 43: dona.v1.StatsBatch.account:type_name -> dona.v1.CallAccount
+	10,  // 44: dona.v1.CallAccount.state:type_name -> dona.v1.CallAccount.State
+	55,  // 45: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
+	57,  // 46: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
+	59,  // 47: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
+	60,  // 48: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
+	60,  // 49: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
+	62,  // 50: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
+	124, // 51: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	1,   // 52: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	11,  // 53: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	73,  // 54: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	72,  // 55: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	40,  // 56: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	71,  // 57: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
+	137, // 58: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
+	138, // 59: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	12,  // 60: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	13,  // 61: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	14,  // 62: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
+	16,  // 63: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	80,  // 64: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	72,  // 65: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	78,  // 66: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
+	79,  // 67: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
+	77,  // 68: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
+	15,  // 69: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
+	75,  // 70: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
+	75,  // 71: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
+	17,  // 72: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
+	129, // 73: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
+	130, // 74: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
+	19,  // 75: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
+	2,   // 76: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	20,  // 77: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
+	131, // 78: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	132, // 79: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	133, // 80: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	134, // 81: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	21,  // 82: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	70,  // 83: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	21,  // 84: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	22,  // 85: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	43,  // 86: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	138, // 87: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	138, // 88: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	33,  // 89: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	76,  // 90: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	81,  // 91: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	87,  // 92: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	101, // 93: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	102, // 94: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	105, // 95: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	100, // 96: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	99,  // 97: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	97,  // 98: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	135, // 99: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	38,  // 100: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	93,  // 101: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	94,  // 102: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	95,  // 103: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	96,  // 104: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	98,  // 105: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	23,  // 106: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	43,  // 107: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	138, // 108: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	138, // 109: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 110: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	68,  // 111: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	102, // 112: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	83,  // 113: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	85,  // 114: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	120, // 115: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	120, // 116: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	120, // 117: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	120, // 118: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	120, // 119: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	120, // 120: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	120, // 121: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	60,  // 122: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	119, // 123: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	118, // 124: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	28,  // 125: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
+	120, // 126: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
+	125, // 127: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
+	4,   // 128: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	122, // 129: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	122, // 130: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	121, // 131: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	122, // 132: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	122, // 133: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	123, // 134: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	4,   // 135: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	3,   // 136: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
+	126, // 137: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
+	125, // 138: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
+	24,  // 139: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
+	18,  // 140: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
+	26,  // 141: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	32,  // 142: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	52,  // 143: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	103, // 144: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	29,  // 145: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	50,  // 146: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	70,  // 147: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	74,  // 148: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	41,  // 149: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	82,  // 150: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	84,  // 151: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	86,  // 152: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	88,  // 153: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	89,  // 154: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	90,  // 155: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	91,  // 156: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	91,  // 157: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	113, // 158: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	106, // 159: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	108, // 160: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	110, // 161: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	111, // 162: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	112, // 163: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	115, // 164: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	31,  // 165: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	33,  // 166: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	69,  // 167: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	104, // 168: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	30,  // 169: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	25,  // 170: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	25,  // 171: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	76,  // 172: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	25,  // 173: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	83,  // 174: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	85,  // 175: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	87,  // 176: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	25,  // 177: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	25,  // 178: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	25,  // 179: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	92,  // 180: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	92,  // 181: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	114, // 182: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	107, // 183: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	109, // 184: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	25,  // 185: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	25,  // 186: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	25,  // 187: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	116, // 188: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	165, // [165:189] is the sub-list for method output_type
+	141, // [141:165] is the sub-list for method input_type
+	141, // [141:141] is the sub-list for extension type_name
+	141, // [141:141] is the sub-list for extension extendee
+	0,   // [0:141] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -12998,16 +13251,16 @@ func file_dona_v1_control_proto_init() {
 		(*Condition_BasisPoints)(nil),
 	}
 	file_dona_v1_control_proto_msgTypes[27].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[44].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[60].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[64].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[45].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[61].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[65].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
-			NumEnums:      24,
-			NumMessages:   110,
+			NumEnums:      25,
+			NumMessages:   111,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -318,7 +318,15 @@ type PendingCount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"` // the entry kind and its dimensions, separated by spaces
 	Count         uint64                 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
-	ConfigVersion uint64                 `protobuf:"varint,3,opt,name=config_version,json=configVersion,proto3" json:"config_version,omitempty"` // the highest reported
+	ConfigVersion uint64                 `protobuf:"varint,3,opt,name=config_version,json=configVersion,proto3" json:"config_version,omitempty"` // the highest reported; for a gap, its longest duration
+	// For a flow or a gap, as in package residency. A row without last_ms is undated.
+	FirstMs       int64  `protobuf:"varint,4,opt,name=first_ms,json=firstMs,proto3" json:"first_ms,omitempty"`
+	LastMs        int64  `protobuf:"varint,5,opt,name=last_ms,json=lastMs,proto3" json:"last_ms,omitempty"`
+	Failed        uint64 `protobuf:"varint,6,opt,name=failed,proto3" json:"failed,omitempty"`
+	Open          uint64 `protobuf:"varint,7,opt,name=open,proto3" json:"open,omitempty"`
+	Instance      string `protobuf:"bytes,8,opt,name=instance,proto3" json:"instance,omitempty"`
+	Boundary      string `protobuf:"bytes,9,opt,name=boundary,proto3" json:"boundary,omitempty"`
+	Risk          string `protobuf:"bytes,10,opt,name=risk,proto3" json:"risk,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -374,6 +382,55 @@ func (x *PendingCount) GetConfigVersion() uint64 {
 	return 0
 }
 
+func (x *PendingCount) GetFirstMs() int64 {
+	if x != nil {
+		return x.FirstMs
+	}
+	return 0
+}
+
+func (x *PendingCount) GetLastMs() int64 {
+	if x != nil {
+		return x.LastMs
+	}
+	return 0
+}
+
+func (x *PendingCount) GetFailed() uint64 {
+	if x != nil {
+		return x.Failed
+	}
+	return 0
+}
+
+func (x *PendingCount) GetOpen() uint64 {
+	if x != nil {
+		return x.Open
+	}
+	return 0
+}
+
+func (x *PendingCount) GetInstance() string {
+	if x != nil {
+		return x.Instance
+	}
+	return ""
+}
+
+func (x *PendingCount) GetBoundary() string {
+	if x != nil {
+		return x.Boundary
+	}
+	return ""
+}
+
+func (x *PendingCount) GetRisk() string {
+	if x != nil {
+		return x.Risk
+	}
+	return ""
+}
+
 var File_state_v1_audit_proto protoreflect.FileDescriptor
 
 const file_state_v1_audit_proto_rawDesc = "" +
@@ -397,11 +454,19 @@ const file_state_v1_audit_proto_rawDesc = "" +
 	"\rPendingCounts\x12\x19\n" +
 	"\bfirst_ms\x18\x01 \x01(\x03R\afirstMs\x12\x17\n" +
 	"\alast_ms\x18\x02 \x01(\x03R\x06lastMs\x12.\n" +
-	"\x06counts\x18\x03 \x03(\v2\x16.state.v1.PendingCountR\x06counts\"]\n" +
+	"\x06counts\x18\x03 \x03(\v2\x16.state.v1.PendingCountR\x06counts\"\x89\x02\n" +
 	"\fPendingCount\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12%\n" +
-	"\x0econfig_version\x18\x03 \x01(\x04R\rconfigVersionB\x94\x01\n" +
+	"\x0econfig_version\x18\x03 \x01(\x04R\rconfigVersion\x12\x19\n" +
+	"\bfirst_ms\x18\x04 \x01(\x03R\afirstMs\x12\x17\n" +
+	"\alast_ms\x18\x05 \x01(\x03R\x06lastMs\x12\x16\n" +
+	"\x06failed\x18\x06 \x01(\x04R\x06failed\x12\x12\n" +
+	"\x04open\x18\a \x01(\x04R\x04open\x12\x1a\n" +
+	"\binstance\x18\b \x01(\tR\binstance\x12\x1a\n" +
+	"\bboundary\x18\t \x01(\tR\bboundary\x12\x12\n" +
+	"\x04risk\x18\n" +
+	" \x01(\tR\x04riskB\x94\x01\n" +
 	"\fcom.state.v1B\n" +
 	"AuditProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 

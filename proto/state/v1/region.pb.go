@@ -242,251 +242,6 @@ func (x *PastRegistration) GetAfterVersion() uint64 {
 	return 0
 }
 
-// presence/client/<hash of its name>. A client that watches services, or did so recently. It is in
-// the index presence/connected, presence/missing or presence/ended. Best-effort.
-type Presence struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`                       // its own; empty = unknown
-	Region        string                 `protobuf:"bytes,2,opt,name=region,proto3" json:"region,omitempty"`                         // as it declares it
-	Address       string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`                       // the IP address from which it connects
-	Ingress       bool                   `protobuf:"varint,4,opt,name=ingress,proto3" json:"ingress,omitempty"`                      // it stands for the proxies at that address, and their watches of ingress rules
-	Sessions      []*PresenceSession     `protobuf:"bytes,5,rep,name=sessions,proto3" json:"sessions,omitempty"`                     // empty unless it is connected
-	MissingMs     int64                  `protobuf:"varint,6,opt,name=missing_ms,json=missingMs,proto3" json:"missing_ms,omitempty"` // store clock, when its last watch broke; 0 if it is connected or closed them itself
-	Audited       bool                   `protobuf:"varint,7,opt,name=audited,proto3" json:"audited,omitempty"`                      // the audit log has recorded that it is missing
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Presence) Reset() {
-	*x = Presence{}
-	mi := &file_state_v1_region_proto_msgTypes[4]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Presence) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Presence) ProtoMessage() {}
-
-func (x *Presence) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_region_proto_msgTypes[4]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Presence.ProtoReflect.Descriptor instead.
-func (*Presence) Descriptor() ([]byte, []int) {
-	return file_state_v1_region_proto_rawDescGZIP(), []int{4}
-}
-
-func (x *Presence) GetService() string {
-	if x != nil {
-		return x.Service
-	}
-	return ""
-}
-
-func (x *Presence) GetRegion() string {
-	if x != nil {
-		return x.Region
-	}
-	return ""
-}
-
-func (x *Presence) GetAddress() string {
-	if x != nil {
-		return x.Address
-	}
-	return ""
-}
-
-func (x *Presence) GetIngress() bool {
-	if x != nil {
-		return x.Ingress
-	}
-	return false
-}
-
-func (x *Presence) GetSessions() []*PresenceSession {
-	if x != nil {
-		return x.Sessions
-	}
-	return nil
-}
-
-func (x *Presence) GetMissingMs() int64 {
-	if x != nil {
-		return x.MissingMs
-	}
-	return 0
-}
-
-func (x *Presence) GetAudited() bool {
-	if x != nil {
-		return x.Audited
-	}
-	return false
-}
-
-// The watches of a client on one host process.
-type PresenceSession struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Process       string                 `protobuf:"bytes,1,opt,name=process,proto3" json:"process,omitempty"`   // as in HostRecord
-	Services      []string               `protobuf:"bytes,2,rep,name=services,proto3" json:"services,omitempty"` // sorted
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *PresenceSession) Reset() {
-	*x = PresenceSession{}
-	mi := &file_state_v1_region_proto_msgTypes[5]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *PresenceSession) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*PresenceSession) ProtoMessage() {}
-
-func (x *PresenceSession) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_region_proto_msgTypes[5]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use PresenceSession.ProtoReflect.Descriptor instead.
-func (*PresenceSession) Descriptor() ([]byte, []int) {
-	return file_state_v1_region_proto_rawDescGZIP(), []int{5}
-}
-
-func (x *PresenceSession) GetProcess() string {
-	if x != nil {
-		return x.Process
-	}
-	return ""
-}
-
-func (x *PresenceSession) GetServices() []string {
-	if x != nil {
-		return x.Services
-	}
-	return nil
-}
-
-// presence/host/<host> <process>; index presence/hosts. The callers of a host process whose region
-// is unknown or doubtful. Best-effort.
-type PresenceProblems struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Problems      []*PresenceProblem     `protobuf:"bytes,1,rep,name=problems,proto3" json:"problems,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *PresenceProblems) Reset() {
-	*x = PresenceProblems{}
-	mi := &file_state_v1_region_proto_msgTypes[6]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *PresenceProblems) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*PresenceProblems) ProtoMessage() {}
-
-func (x *PresenceProblems) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_region_proto_msgTypes[6]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use PresenceProblems.ProtoReflect.Descriptor instead.
-func (*PresenceProblems) Descriptor() ([]byte, []int) {
-	return file_state_v1_region_proto_rawDescGZIP(), []int{6}
-}
-
-func (x *PresenceProblems) GetProblems() []*PresenceProblem {
-	if x != nil {
-		return x.Problems
-	}
-	return nil
-}
-
-type PresenceProblem struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"` // that they watch
-	Text          string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *PresenceProblem) Reset() {
-	*x = PresenceProblem{}
-	mi := &file_state_v1_region_proto_msgTypes[7]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *PresenceProblem) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*PresenceProblem) ProtoMessage() {}
-
-func (x *PresenceProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_region_proto_msgTypes[7]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use PresenceProblem.ProtoReflect.Descriptor instead.
-func (*PresenceProblem) Descriptor() ([]byte, []int) {
-	return file_state_v1_region_proto_rawDescGZIP(), []int{7}
-}
-
-func (x *PresenceProblem) GetService() string {
-	if x != nil {
-		return x.Service
-	}
-	return ""
-}
-
-func (x *PresenceProblem) GetText() string {
-	if x != nil {
-		return x.Text
-	}
-	return ""
-}
-
 var File_state_v1_region_proto protoreflect.FileDescriptor
 
 const file_state_v1_region_proto_rawDesc = "" +
@@ -506,24 +261,7 @@ const file_state_v1_region_proto_rawDesc = "" +
 	"\x10PastRegistration\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12#\n" +
-	"\rafter_version\x18\x03 \x01(\x04R\fafterVersion\"\xe0\x01\n" +
-	"\bPresence\x12\x18\n" +
-	"\aservice\x18\x01 \x01(\tR\aservice\x12\x16\n" +
-	"\x06region\x18\x02 \x01(\tR\x06region\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x18\n" +
-	"\aingress\x18\x04 \x01(\bR\aingress\x125\n" +
-	"\bsessions\x18\x05 \x03(\v2\x19.state.v1.PresenceSessionR\bsessions\x12\x1d\n" +
-	"\n" +
-	"missing_ms\x18\x06 \x01(\x03R\tmissingMs\x12\x18\n" +
-	"\aaudited\x18\a \x01(\bR\aaudited\"G\n" +
-	"\x0fPresenceSession\x12\x18\n" +
-	"\aprocess\x18\x01 \x01(\tR\aprocess\x12\x1a\n" +
-	"\bservices\x18\x02 \x03(\tR\bservices\"I\n" +
-	"\x10PresenceProblems\x125\n" +
-	"\bproblems\x18\x01 \x03(\v2\x19.state.v1.PresenceProblemR\bproblems\"?\n" +
-	"\x0fPresenceProblem\x12\x18\n" +
-	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
-	"\x04text\x18\x02 \x01(\tR\x04textB\x95\x01\n" +
+	"\rafter_version\x18\x03 \x01(\x04R\fafterVersionB\x95\x01\n" +
 	"\fcom.state.v1B\vRegionProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -538,29 +276,23 @@ func file_state_v1_region_proto_rawDescGZIP() []byte {
 	return file_state_v1_region_proto_rawDescData
 }
 
-var file_state_v1_region_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_state_v1_region_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_state_v1_region_proto_goTypes = []any{
 	(*Regions)(nil),           // 0: state.v1.Regions
 	(*RegionState)(nil),       // 1: state.v1.RegionState
 	(*PastRegistrations)(nil), // 2: state.v1.PastRegistrations
 	(*PastRegistration)(nil),  // 3: state.v1.PastRegistration
-	(*Presence)(nil),          // 4: state.v1.Presence
-	(*PresenceSession)(nil),   // 5: state.v1.PresenceSession
-	(*PresenceProblems)(nil),  // 6: state.v1.PresenceProblems
-	(*PresenceProblem)(nil),   // 7: state.v1.PresenceProblem
-	(*v1.Region)(nil),         // 8: dona.v1.Region
+	(*v1.Region)(nil),         // 4: dona.v1.Region
 }
 var file_state_v1_region_proto_depIdxs = []int32{
 	1, // 0: state.v1.Regions.regions:type_name -> state.v1.RegionState
-	8, // 1: state.v1.RegionState.region:type_name -> dona.v1.Region
+	4, // 1: state.v1.RegionState.region:type_name -> dona.v1.Region
 	3, // 2: state.v1.PastRegistrations.registrations:type_name -> state.v1.PastRegistration
-	5, // 3: state.v1.Presence.sessions:type_name -> state.v1.PresenceSession
-	7, // 4: state.v1.PresenceProblems.problems:type_name -> state.v1.PresenceProblem
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	3, // [3:3] is the sub-list for method output_type
+	3, // [3:3] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_region_proto_init() }
@@ -574,7 +306,7 @@ func file_state_v1_region_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_region_proto_rawDesc), len(file_state_v1_region_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/domain/presence"
@@ -162,10 +163,10 @@ func (t *reportTx) countServiceFlows(r *report, s *reportedService, items *servi
 			if result == residency.Crossing {
 				r.result.crossing(items.service, name, caller, endpoint)
 			}
-			counts.Flow(residency.Flow{Count: item.count, Failed: item.failed, Route: residency.Route{
+			counts.Flow(residency.Flow{Count: item.count, Failed: item.failed, Span: residency.Span{FromMS: call.UnixMS, ToMS: call.UnixMS}, Route: residency.Route{
 				Caller: name, CallerRegion: caller.Region, CallerSource: caller.Source, Boundary: caller.Boundary,
 				EndpointRegion: endpoint.Region, EndpointSource: endpoint.Source, Result: result,
-			}})
+			}}, time.Minute)
 			if missed := t.regions.MissedRule(s.Rule, item.version); missed != 0 && call.UnixMS > missed {
 				counts.ResidencyGap(residency.Gap{Reason: residency.Outdated, Caller: name, CallerRegion: caller.Region, Count: 1, LongestMS: uint64(call.UnixMS - missed)})
 			}

@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/dodona-project/dodona/cmd/dona/internal/attestset"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/host/audit/attestset"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/sdk/attest"
 	"github.com/dodona-project/dodona/sdk/shared/textfile"

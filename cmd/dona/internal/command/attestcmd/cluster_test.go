@@ -21,8 +21,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/cmd/dona/internal/residencyreport"
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/audit/residencyreport"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
 	"github.com/dodona-project/dodona/internal/attestindex"

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/cmd/dona/internal/residencyreport"
+	"github.com/dodona-project/dodona/host/audit/residencyreport"
 	"github.com/dodona-project/dodona/internal/attestindex"
 	"github.com/dodona-project/dodona/internal/residency"
 )

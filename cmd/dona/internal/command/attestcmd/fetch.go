@@ -11,9 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/dodona-project/dodona/cmd/dona/internal/attestset"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/host/audit/attestset"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/internal/backoff"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/cmd/dona/internal/attestset"
-	"github.com/dodona-project/dodona/cmd/dona/internal/residencyreport"
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/audit/attestset"
+	"github.com/dodona-project/dodona/host/audit/residencyreport"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/attest"
 )

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/dodona-project/dodona/cmd/dona/internal/residencyreport"
+	"github.com/dodona-project/dodona/host/audit/residencyreport"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dodona-project/dodona/cmd/dona/internal/residencyreport"
+	"github.com/dodona-project/dodona/host/audit/residencyreport"
 	"github.com/dodona-project/dodona/internal/pooldemo"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )

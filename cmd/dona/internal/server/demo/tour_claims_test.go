@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dodona-project/dodona/cmd/dona/internal/residencyreport"
+	"github.com/dodona-project/dodona/host/audit/residencyreport"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

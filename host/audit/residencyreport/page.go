@@ -124,10 +124,10 @@ func (r *Report) page() *page {
 	add(&p.Unproven, r.Totals.Transition)
 	proven := r.Totals.Inside + r.Totals.Crossing + r.Totals.Exception
 	p.Unbounded = p.Unproven - min(p.Unproven, r.Totals.Bounded-proven)
-	period := Span{r.FromMS, r.ToMS}
+	period := Span{FromMS: r.FromMS, ToMS: r.ToMS}
 	counted := period
 	for _, f := range r.Flows {
-		counted.include(f.Span)
+		counted.Include(f.Span)
 	}
 	if counted != period {
 		p.Counted = &counted
@@ -192,7 +192,7 @@ func mergeFlows(flows []Flow) []Flow {
 		}
 		add(&merged[i].Count, f.Count)
 		add(&merged[i].Failed, f.Failed)
-		merged[i].include(f.Span)
+		merged[i].Include(f.Span)
 	}
 	slices.SortFunc(merged, compareFlows)
 	return merged

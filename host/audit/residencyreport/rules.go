@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dodona-project/dodona/cmd/dona/internal/attestset"
 	"github.com/dodona-project/dodona/internal/attestindex"
 	"github.com/dodona-project/dodona/internal/residency"
 )
@@ -40,19 +39,19 @@ type Change struct {
 	granted       bool
 }
 
-func changeOf(e *attestset.Entry) Change {
+func changeOf(e residency.Change) Change {
 	c := Change{
-		Seq: e.Seq, TimeMS: e.TimeMS, Kind: string(e.Kind), Actor: e.Actor(), Name: cmp.Or(e.Value("region"), e.Value("service")),
-		Forced: e.Value("forced") == "true", granted: e.Value("granted") == "true",
+		Seq: e.Seq, TimeMS: e.TimeMS, Kind: e.Kind, Actor: e.Actor, Name: cmp.Or(e.Detail["region"], e.Detail["service"]),
+		Forced: e.Detail["forced"] == "true", granted: e.Detail["granted"] == "true",
 	}
 	region := func(prefix string) *attestindex.Region {
-		networks := strings.FieldsFunc(e.Value(prefix+"networks"), func(r rune) bool { return r == ',' })
-		return &attestindex.Region{Name: c.Name, Boundary: e.Value(prefix + "boundary"), Networks: networks}
+		networks := strings.FieldsFunc(e.Detail[prefix+"networks"], func(r rune) bool { return r == ',' })
+		return &attestindex.Region{Name: c.Name, Boundary: e.Detail[prefix+"boundary"], Networks: networks}
 	}
 	if c.Kind == residency.KindRegionSet {
 		c.after = region("")
 	}
-	if c.Kind != residency.KindException && e.Value("created") != "true" {
+	if c.Kind != residency.KindException && e.Detail["created"] != "true" {
 		c.before = region("previous_")
 	}
 	c.Text = c.describe()
@@ -176,11 +175,11 @@ func (r *Report) addRules(x *attestindex.Index, changes []Change, knownMS int64)
 		end := r.ToMS
 		for _, c := range slices.Backward(changes) {
 			start := max(min(c.TimeMS, end), knownMS) // the store's clock can step back
-			h.note(state, Span{start, end})
+			h.note(state, Span{FromMS: start, ToMS: end})
 			state.undo(c)
 			end = start
 		}
-		h.note(state, Span{knownMS, end})
+		h.note(state, Span{FromMS: knownMS, ToMS: end})
 	}
 	for _, span := range h.unrecorded {
 		r.addTimeGap(Gap{Reason: gapNoRegions, Span: span})
@@ -207,10 +206,10 @@ func (r *Report) addBoundaries(h *history, knownMS int64) {
 		r.Boundaries = append(r.Boundaries, Boundary{name, regions, r.changedAfterFirstCall(name, h.existed[name])})
 		end := r.ToMS
 		for _, span := range h.existed[name] {
-			r.addTimeGap(Gap{Reason: gapNoBoundary, Boundary: name, Span: Span{span.ToMS, end}})
+			r.addTimeGap(Gap{Reason: gapNoBoundary, Boundary: name, Span: Span{FromMS: span.ToMS, ToMS: end}})
 			end = span.FromMS
 		}
-		r.addTimeGap(Gap{Reason: gapNoBoundary, Boundary: name, Span: Span{knownMS, end}})
+		r.addTimeGap(Gap{Reason: gapNoBoundary, Boundary: name, Span: Span{FromMS: knownMS, ToMS: end}})
 	}
 }
 

@@ -1,4 +1,4 @@
-package attestset
+package residency
 
 import (
 	"bytes"
@@ -18,9 +18,9 @@ type Entry struct {
 	members []string // the actor, then the detail's keys and values; empty until decoded
 }
 
-// parse relies on the layout that package attest has checked. Outside its structure, a line has no
-// quote without a backslash.
-func (e *Entry) parse(seq uint64, line []byte) (err error) {
+// Parse reuses e for a line. It relies on the layout that package attest has checked. Outside its
+// structure, a line has no quote without a backslash.
+func (e *Entry) Parse(seq uint64, line []byte) (err error) {
 	_, line, _ = bytes.Cut(line, []byte(`,"time_ms":`))
 	digits, line, _ := bytes.Cut(line, []byte(`,`))
 	_, line, _ = bytes.Cut(line, []byte(`","kind":"`))
@@ -45,6 +45,26 @@ func (e *Entry) Value(key string) string {
 		}
 	}
 	return ""
+}
+
+// Detail returns a copy of the detail.
+func (e *Entry) Detail() map[string]string {
+	e.decode()
+	detail := make(map[string]string, len(e.members)/2)
+	for i := 1; i < len(e.members); i += 2 {
+		detail[e.members[i]] = e.members[i+1]
+	}
+	return detail
+}
+
+// Span returns the period of a summary, or the time of another entry.
+func (e *Entry) Span() Span {
+	from, fromErr := strconv.ParseInt(e.Value("from_ms"), 10, 64)
+	to, toErr := strconv.ParseInt(e.Value("to_ms"), 10, 64)
+	if fromErr != nil || toErr != nil {
+		return Span{e.TimeMS, e.TimeMS}
+	}
+	return Span{min(from, e.TimeMS), to}
 }
 
 func (e *Entry) decode() {

@@ -17,6 +17,7 @@ import (
 	"sync/atomic"
 
 	"github.com/dodona-project/dodona/internal/attestindex"
+	"github.com/dodona-project/dodona/internal/residency"
 	"github.com/dodona-project/dodona/sdk/attest"
 )
 
@@ -27,9 +28,9 @@ type Options struct {
 	Memory   *attest.Memory // has the checkpoints, and is only read; may be nil
 	AllowGap bool           // between a checkpoint and the period, never within the period
 
-	// Reader returns the function that gets a chain's entries, in order and up to its head in the
-	// index. Several chains are read concurrently. An entry is valid only during the call.
-	Reader func(attestindex.Chain) func(*Entry) error
+	// Rows returns the receiver of a chain's rows, which gets each once, in any order, and also some
+	// from outside the period. Different receivers are called concurrently.
+	Rows func(chain string) residency.Rows
 }
 
 // A Chain is the result for one chain of the index.
@@ -38,7 +39,8 @@ type Chain struct {
 	// MissingThrough is the last of the archived or expired entries that the host could not
 	// include and that may be in the period, or 0.
 	MissingThrough uint64
-	Continued      bool // the reports were compared with a checkpoint
+	FirstMS        int64 // the start of the first entry's period; 0 if there is none
+	Continued      bool  // the reports were compared with a checkpoint
 }
 
 // maxWorkers limits memory: each worker holds a few reports.
@@ -75,10 +77,16 @@ func (s *Set) ValidWithoutCheckpoint(ctx context.Context, o Options, err error) 
 	if i < 0 || fault.Page != path.Join(ChainsDir, fault.Chain) { // a checkpoint is compared after the last report
 		return false
 	}
-	o.Reader = func(attestindex.Chain) func(*Entry) error { return func(*Entry) error { return nil } }
+	o.Rows = func(string) residency.Rows { return discard{} }
 	_, err = s.verifyChain(ctx, s.Index.Chains[i], nil, o)
 	return err == nil
 }
+
+type discard struct{}
+
+func (discard) Flow(residency.Flow)     {}
+func (discard) Gap(residency.Gap)       {}
+func (discard) Change(residency.Change) {}
 
 // Each calls do for 0 to n-1, from several goroutines. It starts no call after an error, and
 // returns that of the lowest number.
@@ -112,7 +120,7 @@ func Each(n, workers int, do func(i int) error) error {
 
 func (s *Set) verifyChain(ctx context.Context, listed attestindex.Chain, seen *attest.Seen, o Options) (Chain, error) {
 	folder := path.Join(ChainsDir, listed.Name)
-	check := chainCheck{index: s.Index, listed: listed, read: o.Reader(listed)}
+	check := chainCheck{index: s.Index, listed: listed, rows: o.Rows(listed.Name)}
 	result, err := attest.VerifyDir(os.DirFS(filepath.Join(s.dir, folder)), attest.Options{
 		Key: o.Key, Service: &listed.Name, Nonce: &s.Index.Nonce, Seen: seen, AllowGap: o.AllowGap,
 		OnReport: func(r *attest.Report) error {
@@ -133,7 +141,7 @@ func (s *Set) verifyChain(ctx context.Context, listed attestindex.Chain, seen *a
 	if err != nil {
 		return Chain{}, err
 	}
-	return Chain{Result: result, MissingThrough: check.missingThrough, Continued: reaches(result, seen)}, nil
+	return Chain{Result: result, MissingThrough: check.missingThrough, FirstMS: check.firstMS, Continued: reaches(result, seen)}, nil
 }
 
 func reaches(r *attest.Result, seen *attest.Seen) bool {
@@ -147,10 +155,11 @@ func reaches(r *attest.Result, seen *attest.Seen) bool {
 type chainCheck struct {
 	index  *attestindex.Index
 	listed attestindex.Chain
-	read   func(*Entry) error
+	rows   residency.Rows
 
 	reports        int
 	missingThrough uint64
+	firstMS        int64
 }
 
 func (c *chainCheck) report(r *attest.Report) error {
@@ -163,15 +172,18 @@ func (c *chainCheck) report(r *attest.Report) error {
 			return err
 		}
 	}
-	var entry Entry
+	var entry residency.Entry
 	for i, line := range r.Entries {
 		seq := r.FirstSeq + uint64(i)
 		if seq > c.listed.Seq {
 			break // it was written after the index, and so after the period
 		}
-		err := entry.parse(seq, line)
+		err := entry.Parse(seq, line)
 		if err == nil {
-			err = c.read(&entry)
+			err = residency.Read(&entry, c.rows)
+		}
+		if err == nil && c.firstMS == 0 {
+			c.firstMS = entry.Span().FromMS
 		}
 		if err != nil {
 			return &attest.Fault{Chain: r.Service, Seq: seq, Cause: err.Error()}

@@ -8,7 +8,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/dodona-project/dodona/cmd/dona/internal/attestset"
+	"github.com/dodona-project/dodona/host/audit/attestset"
 	"github.com/dodona-project/dodona/internal/attestindex"
 	"github.com/dodona-project/dodona/internal/residency"
 	"github.com/dodona-project/dodona/sdk/attest"
@@ -44,10 +44,7 @@ type Report struct {
 }
 
 // A Span is a part of the period.
-type Span struct {
-	FromMS int64 `json:"from_ms"`
-	ToMS   int64 `json:"to_ms"`
-}
+type Span = residency.Span
 
 // A Flow is the sum of the rows of call.flow entries that agree in all but their counts.
 type Flow struct {
@@ -81,7 +78,7 @@ type Chain struct {
 // that boundary, and must have existed in the period. An error is as for [attestset.Set.Verify].
 func Build(ctx context.Context, set *attestset.Set, o attestset.Options, boundary string) (*Report, error) {
 	x := set.Index
-	period := Span{x.Asked.FromUnix * 1000, x.IssuedMS}
+	period := Span{FromMS: x.Asked.FromUnix * 1000, ToMS: x.IssuedMS}
 	if x.Asked.ToUnix != 0 {
 		period.ToMS = min(period.ToMS, x.Asked.ToUnix*1000+999)
 	}
@@ -89,15 +86,15 @@ func Build(ctx context.Context, set *attestset.Set, o attestset.Options, boundar
 	for _, chain := range x.Chains {
 		sums[chain.Name] = newChainSums(chain.Name, x.Asked)
 	}
-	o.Reader = func(chain attestindex.Chain) func(*attestset.Entry) error { return sums[chain.Name].add }
+	o.Rows = func(chain string) residency.Rows { return sums[chain] }
 	chains, err := set.Verify(ctx, o)
 	if err != nil {
 		return nil, err
 	}
 	if period.FromMS == 0 {
 		period.FromMS = period.ToMS
-		for _, s := range sums {
-			period.FromMS = min(period.FromMS, cmp.Or(s.firstMS, period.ToMS))
+		for _, chain := range chains {
+			period.FromMS = min(period.FromMS, cmp.Or(chain.FirstMS, period.ToMS))
 		}
 	}
 	r := &Report{
@@ -113,7 +110,7 @@ func Build(ctx context.Context, set *attestset.Set, o attestset.Options, boundar
 		if chain.Service == attest.HostChain {
 			changes = s.changes
 			if chain.MissingThrough != 0 {
-				rulesKnownMS = max(r.FromMS, cmp.Or(s.firstMS, x.IssuedMS))
+				rulesKnownMS = max(r.FromMS, cmp.Or(chain.FirstMS, x.IssuedMS))
 			}
 		}
 	}
@@ -140,8 +137,8 @@ func (r *Report) addChain(chain attestset.Chain, deleted bool, s *chainSums) {
 	}
 	// @pool has neither calls nor rules.
 	if chain.MissingThrough != 0 && chain.Service != attest.PoolChain {
-		until := min(cmp.Or(s.firstMS, r.ToMS), r.ToMS)
-		r.Gaps = append(r.Gaps, Gap{Reason: gapUnavailable, Service: chain.Service, Span: Span{r.FromMS, max(r.FromMS, until)}})
+		until := min(cmp.Or(chain.FirstMS, r.ToMS), r.ToMS)
+		r.Gaps = append(r.Gaps, Gap{Reason: gapUnavailable, Service: chain.Service, Span: Span{FromMS: r.FromMS, ToMS: max(r.FromMS, until)}})
 	}
 }
 
@@ -157,12 +154,6 @@ func (f *Flow) route() residency.Route {
 		Caller: f.Caller, CallerRegion: f.CallerRegion, CallerSource: f.CallerSource, Boundary: f.Boundary,
 		EndpointRegion: f.EndpointRegion, EndpointSource: f.EndpointSource, Result: f.Result,
 	}
-}
-
-// include extends a span, which may be zero, to cover another.
-func (s *Span) include(other Span) {
-	s.FromMS = min(cmp.Or(s.FromMS, other.FromMS), other.FromMS)
-	s.ToMS = max(s.ToMS, other.ToMS)
 }
 
 // add saturates, because clients choose the counts: an overflow must not turn a crossing into none.
