@@ -68,8 +68,8 @@ const (
 	Disconnected Reason = "disconnected"
 	// Reconnected counts callers that returned, and cannot show that they reported every call.
 	Reconnected Reason = "reconnected"
-	// Unconfirmed is a caller that reports, but does not say how many calls it has made.
-	Unconfirmed Reason = "unconfirmed"
+	// NoAccount is a caller that reports, but does not say how many calls it has made.
+	NoAccount Reason = "unconfirmed"
 	// NoReports is a connected caller that sends no report. Count has no meaning.
 	NoReports Reason = "no_reports"
 	// XDS is a connected xDS client, which does not report the endpoints that it calls. Count has
