@@ -1,13 +1,12 @@
 package residencyreport
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
-	"github.com/dodona-project/dodona/internal/residency"
 	"github.com/dodona-project/dodona/sdk/attest"
 )
 
@@ -16,26 +15,17 @@ type Verdict string
 
 // The verdicts, of which the first that applies is given.
 const (
-	Crossed    Verdict = "crossed"    // calls left without an exception
-	Excepted   Verdict = "exception"  // calls left under an exception
-	Transition Verdict = "transition" // calls went outside while a rule was changing
-	Unknown    Verdict = "unknown"    // no call from inside a boundary was recorded
-	Unproven   Verdict = "unproven"   // none is known to have left, but calls or parts of the period are unproven
-	Contained  Verdict = "contained"  // every recorded call stayed inside, and there is no gap
+	Crossed     Verdict = "crossed"      // calls left without an exception
+	Excepted    Verdict = "exception"    // calls left under an exception
+	Transition  Verdict = "transition"   // calls went outside while a rule was changing
+	Unknown     Verdict = "unknown"      // no call from inside a boundary was recorded
+	Unproven    Verdict = "unproven"     // none is known to have left, but some may have, or regions are not confirmed
+	NothingLeft Verdict = "nothing_left" // no call left, but the totals are a minimum
+	Contained   Verdict = "contained"    // no call left, and the totals are complete
 )
 
-// Totals count calls. Each is a minimum.
-type Totals struct {
-	Recorded   uint64 `json:"recorded"`
-	Bounded    uint64 `json:"bounded"` // of those, from callers inside the boundary
-	Inside     uint64 `json:"inside"`  // confirmed by the networks of both sides
-	Crossing   uint64 `json:"crossing"`
-	Exception  uint64 `json:"exception"`
-	Transition uint64 `json:"transition"`
-	// These two include callers that may wrongly have been treated as outside the boundary.
-	Declared uint64 `json:"declared"` // no network confirms a region
-	Doubtful uint64 `json:"doubtful"` // a region is unknown or contradicted
-}
+// callPrecisionMS is how exactly callers report the time of a call.
+const callPrecisionMS = 1000
 
 // subjects returns the boundaries that the conclusion is about.
 func (r *Report) subjects() []Boundary {
@@ -58,184 +48,189 @@ func (r *Report) unknownBoundary() error {
 	return &attest.Fault{Cause: fmt.Sprintf("the records show no boundary %.128q in this period; %s", r.Boundary, known)}
 }
 
-func (r *Report) sumTotals() {
-	t := &r.Totals
-	for _, f := range r.Flows {
-		add(&t.Recorded, f.Count)
-		status := f.status
-		if r.concerns(f.Boundary) {
-			add(&t.Bounded, f.Count)
-		} else if f.Boundary != "" { // what matters is only whether the caller really was elsewhere
-			status = statusOf(residency.Route{Result: residency.Unbounded, CallerSource: f.CallerSource})
-		}
-		switch status.Name {
-		case "crossing":
-			add(&t.Crossing, f.Count)
-		case "exception":
-			add(&t.Exception, f.Count)
-		case "transition":
-			add(&t.Transition, f.Count)
-		case "inside":
-			add(&t.Inside, f.Count)
-		case "declared", "declared_unbounded":
-			add(&t.Declared, f.Count)
-		case "unbounded":
-		default:
-			add(&t.Doubtful, f.Count)
-		}
-	}
+// A conclusion weighs the evidence of a report, and puts the result into sentences.
+type conclusion struct {
+	*Report
+	subject string // "boundary eu"
+	unseen  []Gap  // in which calls may have left it
+	changed []string
 }
 
 func (r *Report) conclude() {
 	r.sumTotals()
-	doubts := r.doubts()
-	r.Verdict, r.Conclusion = r.finding(len(doubts) > 0)
-	switch {
-	case len(doubts) == 0:
-	case r.Verdict == Unproven:
-		r.Conclusion += ", but " + list(doubts)
-	default:
-		r.Conclusion += "; in addition, " + list(doubts)
-	}
-	r.Conclusion += "."
-}
-
-// finding is the main clause of the conclusion.
-func (r *Report) finding(qualified bool) (Verdict, string) {
-	t, subjects := r.Totals, r.subjects()
-	if len(subjects) == 0 && t.Bounded == 0 {
-		return Unknown, "The records show no boundary in this period, so this report cannot tell that calls stayed inside one"
-	}
-	subject := "a boundary"
+	c := conclusion{Report: r, subject: "a boundary"}
+	subjects := r.subjects()
 	if len(subjects) == 1 {
-		subject = "boundary " + subjects[0].Name
+		c.subject = "boundary " + subjects[0].Name
 	}
-	calls := fmt.Sprintf("%s from inside %s", counted(t.Bounded, "recorded call"), subject)
-	var left []string
-	verdict := Unproven
-	for _, way := range []struct {
-		count   uint64
-		verdict Verdict
-		how     string
-	}{
-		{t.Crossing, Crossed, "left it without an exception"},
-		{t.Exception, Excepted, "left it under an exception"},
-		{t.Transition, Transition, "went outside while a rule was changing"},
-	} {
-		if way.count > 0 && len(left) == 0 {
-			verdict = way.verdict
-		}
-		if way.count > 0 {
-			left = append(left, Number(way.count)+" "+way.how)
-		}
-	}
-	switch {
-	case len(left) > 0 && t.Crossing == 0:
-		return verdict, fmt.Sprintf("Of %s, %s, and no other is known to have left", calls, strings.Join(left, ", "))
-	case len(left) > 0:
-		return verdict, fmt.Sprintf("Of %s, %s", calls, list(left))
-	case t.Bounded == 0:
-		return Unknown, fmt.Sprintf("No call from inside %s was recorded, so this report cannot tell whether anything left it", subject)
-	case qualified:
-		return Unproven, fmt.Sprintf("Of %s, none is known to have left it", calls)
-	case t.Bounded == 1:
-		return Contained, fmt.Sprintf("The %s stayed inside it", calls)
-	}
-	return Contained, fmt.Sprintf("All %s stayed inside it", calls)
-}
-
-// doubts are the clauses that qualify the conclusion.
-func (r *Report) doubts() (clauses []string) {
-	if n := r.Totals.Doubtful; n > 0 {
-		clauses = append(clauses, "the origin or destination of "+counted(n, "call")+" is unproven")
-	}
-	if n := r.Totals.Declared; n > 0 {
-		clauses = append(clauses, "no network confirms the declared regions of "+counted(n, "call"))
-	}
-	var unrecorded, absent []Span
-	var absentNames, changed []string
-	gaps := false
-	for _, g := range r.Gaps {
-		switch {
-		case g.Reason == gapNoRegions:
-			unrecorded = append(unrecorded, g.Span)
-		case g.Reason != gapNoBoundary:
-			gaps = true
-		case r.concerns(g.Boundary):
-			absent, absentNames = append(absent, g.Span), append(absentNames, g.Boundary)
-		}
-	}
-	if gaps {
-		clauses = append(clauses, "the record has gaps")
-	}
-	names := boundaryNames(absentNames)
-	switch {
-	case len(absent) > 0 && slices.Equal(absent, unrecorded):
-		clauses = append(clauses, fmt.Sprintf("%s did not exist and no calls were recorded %s", names, r.during(absent)))
-		unrecorded = nil
-	case len(absent) > 0:
-		clauses = append(clauses, fmt.Sprintf("%s did not exist %s", names, r.during(absent)))
-	}
-	if len(unrecorded) > 0 {
-		clauses = append(clauses, "no region was defined and so no calls were recorded "+r.during(unrecorded))
-	}
-	for _, b := range r.subjects() {
+	for _, b := range subjects {
 		if b.Changed {
-			changed = append(changed, b.Name)
+			c.changed = append(c.changed, b.Name)
 		}
 	}
-	if len(changed) > 0 {
-		clauses = append(clauses, "regions joined or left "+boundaryNames(changed)+" during the period")
+	r.Complete = true
+	for _, g := range r.Gaps {
+		elsewhere := g.Boundary != "" && !r.concerns(g.Boundary)
+		if g.Reason == gapNoBoundary && elsewhere {
+			continue
+		}
+		r.Complete = false
+		if g.Risk.MayLeave() && !elsewhere {
+			c.unseen = append(c.unseen, g)
+		}
 	}
-	return clauses
+	r.MayHaveLeft = len(c.unseen) > 0 || slices.ContainsFunc(r.Flows, r.mayHaveLeft)
+	if len(subjects) == 0 && r.Totals.Bounded == 0 {
+		r.Verdict, r.Complete = Unknown, false
+		r.Conclusion = "The records show no boundary in this period, so this report cannot tell that calls stayed inside one."
+		return
+	}
+	r.Verdict = c.verdict()
+	r.Conclusion = strings.Join(slices.Concat(c.findings(), c.unseenCalls(), c.doubts(), c.coverage()), " ")
 }
 
-func boundaryNames(names []string) string {
-	names = slices.Compact(names)
-	if len(names) == 1 {
-		return "boundary " + names[0]
+func (c conclusion) verdict() Verdict {
+	switch t := c.Totals; {
+	case t.Crossing > 0:
+		return Crossed
+	case t.Exception > 0:
+		return Excepted
+	case t.Transition > 0:
+		return Transition
+	case t.Bounded == 0:
+		return Unknown
+	case !c.proven():
+		return Unproven
+	case !c.Complete:
+		return NothingLeft
 	}
-	return strconv.Itoa(len(names)) + " boundaries"
+	return Contained
 }
 
-func (r *Report) during(spans []Span) string {
-	switch s := spans[0]; {
-	case len(spans) > 1:
-		return "for parts of the period"
-	case s.FromMS <= r.FromMS && s.ToMS >= r.ToMS:
-		return "in this period"
-	case s.FromMS <= r.FromMS:
-		return "before " + Time(s.ToMS)
-	case s.ToMS >= r.ToMS:
-		return "after " + Time(s.FromMS)
-	}
-	return "for part of the period"
+// proven reports whether every call that left is known.
+func (c conclusion) proven() bool {
+	confirmed := c.Totals.Doubtful == 0 && c.Totals.Declared == 0
+	return confirmed && !c.MayHaveLeft && len(c.changed) == 0
 }
 
-// Time formats Unix milliseconds for a reader who is no programmer.
-func Time(ms int64) string { return time.UnixMilli(ms).UTC().Format("2 Jan 2006 15:04:05 UTC") }
-
-// Number writes 1234567 as 1,234,567.
-func Number(n uint64) string {
-	text := strconv.FormatUint(n, 10)
-	for i := len(text) - 3; i > 0; i -= 3 {
-		text = text[:i] + "," + text[i:]
+func (c conclusion) findings() []string {
+	t := c.Totals
+	calls := counted(t.Bounded, "recorded call") + " from inside " + c.subject
+	switch c.Verdict {
+	case Unknown:
+		return []string{fmt.Sprintf("No call from inside %s was recorded.", c.subject)}
+	case Unproven:
+		return []string{fmt.Sprintf("This report cannot tell whether calls left %s.", c.subject),
+			fmt.Sprintf("Of %s, none is known to have left.", counted(t.Bounded, "recorded call"))}
+	case NothingLeft:
+		return []string{fmt.Sprintf("No call left %s.", c.subject), fmt.Sprintf("At least %s stayed inside it.", counted(t.Bounded, "call"))}
+	case Contained:
+		if t.Bounded == 1 {
+			return []string{fmt.Sprintf("The %s stayed inside it.", calls)}
+		}
+		return []string{fmt.Sprintf("All %s stayed inside it.", calls)}
+	default:
+		return c.departures(calls)
 	}
-	return text
 }
 
-func counted(n uint64, noun string) string {
-	if n == 1 {
-		return "1 " + noun
+// departures has a sentence for each way in which calls left.
+func (c conclusion) departures(calls string) (sentences []string) {
+	for _, way := range []struct {
+		count uint64
+		how   string
+	}{
+		{c.Totals.Crossing, "left it without an exception"},
+		{c.Totals.Exception, "left it under an exception"},
+		{c.Totals.Transition, "went outside while a rule was changing"},
+	} {
+		switch {
+		case way.count == 0:
+		case sentences == nil:
+			sentences = append(sentences, fmt.Sprintf("Of %s, %s %s.", calls, Number(way.count), way.how))
+		default:
+			sentences = append(sentences, fmt.Sprintf("Another %s %s.", Number(way.count), way.how))
+		}
 	}
-	return Number(n) + " " + noun + "s"
+	if c.proven() {
+		sentences = append(sentences, "No other call left it.")
+	}
+	return sentences
 }
 
-// list joins items as "a, b, and c".
-func list(items []string) string {
-	last := len(items) - 1
-	if last < 2 {
-		return strings.Join(items, " and ")
+// unseenCalls names the first gap in which calls may have left, and counts the others.
+func (c conclusion) unseenCalls() []string {
+	if len(c.unseen) == 0 {
+		return nil
 	}
-	return strings.Join(items[:last], ", ") + ", and " + items[last]
+	g := c.unseen[0]
+	var sentence string
+	switch caller := g.callerText(); {
+	case g.Reason == gapNoRegions:
+		sentence = fmt.Sprintf("No region was defined %s, so no call was restricted or recorded.", c.during(g))
+	case g.Reason == gapNoBoundary:
+		sentence = fmt.Sprintf("Boundary %s did not exist %s.", g.Boundary, c.during(g))
+	case caller != "":
+		sentence = fmt.Sprintf("Calls from %s may have left unseen %s.", caller, c.during(g))
+	default:
+		sentence = fmt.Sprintf("%s, so calls may have left unseen %s.", kindOf(g.Reason).Title, c.during(g))
+	}
+	// Without a region there is no boundary either, which is not worth a mention.
+	others := slices.DeleteFunc(c.unseen[1:], func(other Gap) bool {
+		return g.Reason == gapNoRegions && other.Reason == gapNoBoundary && other.Span == g.Span
+	})
+	if len(others) == 0 {
+		return []string{sentence}
+	}
+	return []string{sentence, fmt.Sprintf("Calls may also have left in %s.", counted(uint64(len(others)), "other gap"))}
+}
+
+func (c conclusion) during(g Gap) string {
+	switch {
+	case g.FromMS <= c.FromMS && g.ToMS >= c.ToMS:
+		return "throughout the period"
+	case g.FromMS <= c.FromMS:
+		return "before " + Time(g.ToMS)
+	case g.ToMS >= c.ToMS:
+		return "after " + Time(g.FromMS)
+	case Time(g.FromMS) == Time(g.ToMS):
+		return "on " + Time(g.FromMS)
+	}
+	return "from " + spanText(g.Span) + " UTC"
+}
+
+func (c conclusion) doubts() (sentences []string) {
+	if n := c.Totals.Doubtful; n > 0 {
+		sentences = append(sentences, "The origin or destination of "+counted(n, "call")+" is unproven.")
+	}
+	if n := c.Totals.Declared; n > 0 {
+		sentences = append(sentences, "No network confirms the declared regions of "+counted(n, "call")+".")
+	}
+	if n := len(c.changed); n > 0 {
+		names := "boundary " + c.changed[0]
+		if n > 1 {
+			names = strconv.Itoa(n) + " boundaries"
+		}
+		sentences = append(sentences, "Regions joined or left "+names+" during the period.")
+	}
+	return sentences
+}
+
+// coverage says how the totals relate to the calls of the period.
+func (c conclusion) coverage() (sentences []string) {
+	if !c.Complete && len(c.unseen) == 0 {
+		sentences = append(sentences, "The totals are a minimum, because the record has gaps.")
+	}
+	if c.Verdict == Contained && c.Totals.Open > 0 {
+		sentences = append(sentences, "So did the streams that had not ended, which the total may omit.")
+	}
+	if c.exceedsPeriod(c.bounded) {
+		sentences = append(sentences, "The totals include some calls from just outside the period.")
+	}
+	return sentences
+}
+
+func (r *Report) exceedsPeriod(calls Span) bool {
+	period := Span{FromMS: r.FromMS - callPrecisionMS, ToMS: r.ToMS + callPrecisionMS}
+	return !period.Contains(cmp.Or(calls, period))
 }

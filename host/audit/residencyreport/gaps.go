@@ -3,6 +3,7 @@ package residencyreport
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/dodona-project/dodona/internal/residency"
 )
@@ -13,20 +14,68 @@ type Gap struct {
 	Service      string           `json:"service,omitempty"`
 	Caller       string           `json:"caller,omitempty"`
 	CallerRegion string           `json:"caller_region,omitempty"`
-	Boundary     string           `json:"boundary,omitempty"`
+	Instance     string           `json:"instance,omitempty"`
+	Boundary     string           `json:"boundary,omitempty"` // that it concerns; empty = any
+	Risk         residency.Risk   `json:"risk"`
+	Open         bool             `json:"open,omitempty"` // it had not ended when the records were fetched
 	Count        uint64           `json:"count,omitempty"`
 	LongestMS    uint64           `json:"longest_ms,omitempty"`
-	Span                          // from its first occurrence to its last
+	Span                          // from its first occurrence in the period to its last
 }
 
 // The reasons that are not rows of residency.gap entries.
 const (
-	gapNoRegions   residency.Reason = "no_regions"
-	gapNoBoundary  residency.Reason = "no_boundary"
-	gapUnavailable residency.Reason = "unavailable_entries"
-	gapRestored    residency.Reason = "store_adopted"
-	gapLostReports residency.Reason = "lost_reports"
+	gapNoRegions  residency.Reason = "no_regions"
+	gapNoBoundary residency.Reason = "no_boundary"
 )
+
+// cloned does not keep the entry that the gap was read from.
+func (g Gap) cloned() Gap {
+	g.Reason = residency.Reason(strings.Clone(string(g.Reason)))
+	for _, text := range []*string{&g.Caller, &g.CallerRegion, &g.Instance, &g.Boundary} {
+		*text = strings.Clone(*text)
+	}
+	return g
+}
+
+// callerText is empty for a gap that concerns no caller.
+func (g Gap) callerText() string {
+	if g.Caller+g.CallerRegion+g.Instance == "" {
+		return ""
+	}
+	text := cmp.Or(g.Caller, "an unnamed caller")
+	if g.Instance != "" {
+		text += " (" + g.Instance + ")"
+	}
+	if g.CallerRegion != "" {
+		text += " in " + g.CallerRegion
+	}
+	return text
+}
+
+// Subject names the caller, service or boundary that a gap concerns, if any.
+func (g Gap) Subject() string {
+	switch caller := g.callerText(); {
+	case g.Reason == gapNoBoundary:
+		return "boundary " + g.Boundary
+	case caller != "" && g.Service != "":
+		return caller + " calling " + g.Service
+	default:
+		return caller + g.Service
+	}
+}
+
+// Effect says what the gap means for the conclusion.
+func (g Gap) Effect() string {
+	switch g.Risk {
+	case residency.Uncounted:
+		return "No call could leave"
+	case residency.MayBeExempt:
+		return "Calls may have left under an exception"
+	default:
+		return "Calls may have left"
+	}
+}
 
 // A gapKind explains a reason. Unit names what its count counts.
 type gapKind struct {
@@ -49,22 +98,24 @@ func kindOf(reason residency.Reason) gapKind {
 	return gapKind{reason, "Another kind of gap: " + string(reason), "Count", "This version of Dodona does not know it. Use a newer version."}
 }
 
+// compareGaps puts the most serious first.
 func compareGaps(a, b Gap) int {
-	return cmp.Or(cmp.Compare(rankOf(a.Reason), rankOf(b.Reason)), cmp.Compare(a.Reason, b.Reason), cmp.Compare(b.Count, a.Count),
-		cmp.Compare(a.Service, b.Service), cmp.Compare(a.Caller, b.Caller), cmp.Compare(a.CallerRegion, b.CallerRegion),
-		cmp.Compare(a.Boundary, b.Boundary), cmp.Compare(a.FromMS, b.FromMS))
+	risks := []residency.Risk{residency.MayCross, residency.MayBeExempt, residency.Uncounted}
+	return cmp.Or(cmp.Compare(slices.Index(risks, a.Risk), slices.Index(risks, b.Risk)),
+		cmp.Compare(rankOf(a.Reason), rankOf(b.Reason)), cmp.Compare(a.Reason, b.Reason), cmp.Compare(a.FromMS, b.FromMS),
+		cmp.Compare(a.Subject(), b.Subject()), cmp.Compare(a.Boundary, b.Boundary), cmp.Compare(a.ToMS, b.ToMS))
 }
 
-// A gapGroup has the gaps of one reason.
+// A gapGroup has the gaps of one reason and risk.
 type gapGroup struct {
 	gapKind
 	Gaps []Gap
 }
 
-// gapGroups returns the gaps by their reasons.
+// gapGroups returns the gaps by their reasons and risks.
 func (r *Report) gapGroups() (groups []gapGroup) {
 	for i, g := range r.Gaps {
-		if i == 0 || g.Reason != r.Gaps[i-1].Reason {
+		if i == 0 || g.Reason != r.Gaps[i-1].Reason || g.Risk != r.Gaps[i-1].Risk {
 			groups = append(groups, gapGroup{gapKind: kindOf(g.Reason)})
 		}
 		last := &groups[len(groups)-1]

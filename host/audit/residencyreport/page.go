@@ -9,9 +9,9 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/dodona-project/dodona/internal/attestindex"
+	"github.com/dodona-project/dodona/internal/residency"
 )
 
 var (
@@ -33,12 +33,18 @@ const (
 )
 
 var headlines = map[Verdict]tone{
-	Crossed:    {Name: "left", Label: "Calls left their boundary"},
-	Excepted:   {Name: "excepted", Label: "Calls left under an exception"},
-	Transition: {Name: "unproven", Label: "Calls went outside during a rule change"},
-	Unknown:    {Name: "unproven", Label: "Cannot tell"},
-	Unproven:   {Name: "unproven", Label: "No crossing recorded, but not everything is proven"},
-	Contained:  {Name: "stayed", Label: "No recorded call left its boundary"},
+	Crossed:     {Name: "left", Label: "Calls left their boundary"},
+	Excepted:    {Name: "excepted", Label: "Calls left under an exception"},
+	Transition:  {Name: "unproven", Label: "Calls went outside during a rule change"},
+	Unknown:     {Name: "unproven", Label: "Cannot tell"},
+	Unproven:    {Name: "unproven", Label: "No crossing recorded, but not everything is proven"},
+	NothingLeft: {Name: "stayed", Label: "No call left, but the totals are a minimum"},
+	Contained:   {Name: "stayed", Label: "No call left, and the totals are complete"},
+}
+
+// Headline returns the verdict in a few words, and the name of its tone.
+func (r *Report) Headline() (label, tone string) {
+	return headlines[r.Verdict].Label, headlines[r.Verdict].Name
 }
 
 // lightDark matches the console's pairs of colors. The page uses the first, so that older browsers
@@ -53,7 +59,7 @@ type page struct {
 	Picture   picture
 	Unproven  uint64
 	Unbounded uint64     // of the unproven calls, those from outside the boundary
-	Counted   *Span      // the intervals whose calls are in the totals, if they reach beyond the period
+	Exceeds   bool       // the totals have calls from outside the period
 	Left      []findings // one for each status
 	Doubts    []findings
 	Overviews []overview
@@ -84,8 +90,8 @@ type findings struct {
 
 type gapTable struct {
 	gapGroup
-	More                      uint64
-	HasSubject, HasTimeLength bool
+	More       uint64
+	HasSubject bool
 }
 
 type overview struct {
@@ -103,7 +109,7 @@ type sum struct {
 // HTML returns the report as a page without scripts or external resources.
 func (r *Report) HTML() ([]byte, error) {
 	t, err := template.New("page").Funcs(template.FuncMap{
-		"number": Number, "counted": counted, "time": Time, "span": spanText, "duration": durationText,
+		"number": Number, "counted": counted, "time": Time, "span": spanText,
 		"actor": func(id string) string { return strings.TrimPrefix(id, "spiffe://"+r.TrustDomain+"/") },
 		"join":  strings.Join, "tones": func() []tone { return tones },
 	}).Parse(pageHTML)
@@ -120,18 +126,11 @@ func (r *Report) page() *page {
 		Report: r, Style: template.CSS(pageCSS + lightDark.ReplaceAllString(pictureCSS, "$1")), //nolint:gosec // embedded files
 		Headline: headlines[r.Verdict], Picture: draw(r.Flows, r.Regions), Unproven: r.Totals.Doubtful,
 	}
-	add(&p.Unproven, r.Totals.Declared)
-	add(&p.Unproven, r.Totals.Transition)
+	residency.Add(&p.Unproven, r.Totals.Declared)
+	residency.Add(&p.Unproven, r.Totals.Transition)
 	proven := r.Totals.Inside + r.Totals.Crossing + r.Totals.Exception
 	p.Unbounded = p.Unproven - min(p.Unproven, r.Totals.Bounded-proven)
-	period := Span{FromMS: r.FromMS, ToMS: r.ToMS}
-	counted := period
-	for _, f := range r.Flows {
-		counted.Include(f.Span)
-	}
-	if counted != period {
-		p.Counted = &counted
-	}
+	p.Exceeds = r.exceedsPeriod(r.Counted)
 	flows := mergeFlows(r.Flows)
 	for _, s := range statuses {
 		own := slices.DeleteFunc(slices.Clone(flows), func(f Flow) bool { return f.status != s })
@@ -160,7 +159,6 @@ func (r *Report) page() *page {
 		shown := min(len(group.Gaps), maxGapRows)
 		t := gapTable{gapGroup: gapGroup{group.gapKind, group.Gaps[:shown]}, More: uint64(len(group.Gaps) - shown)}
 		t.HasSubject = slices.ContainsFunc(t.Gaps, func(g Gap) bool { return g.Subject() != "" })
-		t.HasTimeLength = slices.ContainsFunc(t.Gaps, func(g Gap) bool { return g.LongestMS > 0 })
 		p.GapGroups = append(p.GapGroups, t)
 	}
 	for _, chain := range r.Chains {
@@ -190,8 +188,9 @@ func mergeFlows(flows []Flow) []Flow {
 			index[key], merged = len(merged), append(merged, f)
 			continue
 		}
-		add(&merged[i].Count, f.Count)
-		add(&merged[i].Failed, f.Failed)
+		residency.Add(&merged[i].Count, f.Count)
+		residency.Add(&merged[i].Failed, f.Failed)
+		residency.Add(&merged[i].Open, f.Open)
 		merged[i].Include(f.Span)
 	}
 	slices.SortFunc(merged, compareFlows)
@@ -209,7 +208,7 @@ func tableOf(flows []Flow, limit int) table {
 
 func callsOf(flows []Flow) (calls uint64) {
 	for _, f := range flows {
-		add(&calls, f.Count)
+		residency.Add(&calls, f.Count)
 	}
 	return calls
 }
@@ -221,32 +220,14 @@ func sumBy(title string, flows []Flow, nameOf func(Flow) string) overview {
 		if byName[name] == nil {
 			byName[name] = &sum{Name: name, ByTone: make([]uint64, len(tones))}
 		}
-		add(&byName[name].Calls, f.Count)
-		add(&byName[name].ByTone[severity(f.status.Tone)], f.Count)
+		residency.Add(&byName[name].Calls, f.Count)
+		residency.Add(&byName[name].ByTone[severity(f.status.Tone)], f.Count)
 	}
 	o := overview{Title: title}
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
 		o.Sums = append(o.Sums, *byName[name])
 	}
 	return o
-}
-
-// Subject names the caller, service or boundary that a gap concerns, if any.
-func (g Gap) Subject() string {
-	var parts []string
-	if g.Boundary != "" {
-		parts = append(parts, "boundary "+g.Boundary)
-	}
-	if g.Caller != "" || g.CallerRegion != "" {
-		parts = append(parts, cmp.Or(g.Caller, "unnamed callers"))
-	}
-	if g.CallerRegion != "" {
-		parts = append(parts, "in "+g.CallerRegion)
-	}
-	if g.Service != "" && len(parts) > 0 {
-		parts = append(parts, "calling")
-	}
-	return strings.TrimSpace(strings.Join(parts, " ") + " " + g.Service)
 }
 
 // spanText leaves out what the two times have in common.
@@ -256,17 +237,4 @@ func spanText(s Span) string {
 		return from
 	}
 	return from + " to " + strings.TrimPrefix(to, from[:len(from)-len("15:04:05")])
-}
-
-// durationText rounds up, so that a gap does not look shorter than it was.
-func durationText(ms uint64) string {
-	unit, name := time.Second, "second"
-	switch {
-	case ms > uint64(2*time.Hour.Milliseconds()):
-		unit, name = time.Hour, "hour"
-	case ms > uint64(2*time.Minute.Milliseconds()):
-		unit, name = time.Minute, "minute"
-	}
-	size := uint64(unit.Milliseconds())
-	return counted(ms/size+min(ms%size, 1), name)
 }

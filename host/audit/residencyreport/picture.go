@@ -93,7 +93,7 @@ func draw(flows []Flow, regions []attestindex.Region) picture {
 	}
 	increase := func(counts map[edge]uint64, e edge, n uint64) {
 		sum := counts[e]
-		add(&sum, n)
+		residency.Add(&sum, n)
 		counts[e] = sum
 	}
 	for _, f := range flows {

@@ -15,7 +15,7 @@ import (
 type Boundary struct {
 	Name    string   `json:"name"`
 	Regions []string `json:"regions"` // that belonged to it at any time
-	Changed bool     `json:"changed"` // a region joined or left it after the first recorded call
+	Changed bool     `json:"changed"` // a region joined or left it after its first recorded call
 }
 
 // An Exception is a time during which a service could be called across boundaries.
@@ -25,7 +25,7 @@ type Exception struct {
 	Actor string `json:"actor,omitempty"` // that granted it; empty if that was before the period
 }
 
-// A Change is an entry of @host that changed a region or an exception.
+// A Change is an entry of @host that changed a region or an exception, or declared missing callers gone.
 type Change struct {
 	Seq    uint64 `json:"seq"`
 	TimeMS int64  `json:"time_ms"`
@@ -44,6 +44,10 @@ func changeOf(e residency.Change) Change {
 		Seq: e.Seq, TimeMS: e.TimeMS, Kind: e.Kind, Actor: e.Actor, Name: cmp.Or(e.Detail["region"], e.Detail["service"]),
 		Forced: e.Detail["forced"] == "true", granted: e.Detail["granted"] == "true",
 	}
+	if c.Kind == residency.KindForget {
+		c.Text = forgetText(e.Detail)
+		return c
+	}
 	region := func(prefix string) *attestindex.Region {
 		networks := strings.FieldsFunc(e.Detail[prefix+"networks"], func(r rune) bool { return r == ',' })
 		return &attestindex.Region{Name: c.Name, Boundary: e.Detail[prefix+"boundary"], Networks: networks}
@@ -56,6 +60,14 @@ func changeOf(e residency.Change) Change {
 	}
 	c.Text = c.describe()
 	return c
+}
+
+func forgetText(detail map[string]string) string {
+	text := fmt.Sprintf("Missing callers (%s) were declared gone, which ended their gaps. Dodona could not confirm that they had stopped.", detail["count"])
+	if detail["reason"] != "" {
+		text += " Reason: " + detail["reason"]
+	}
+	return text
 }
 
 func (c *Change) describe() string {
@@ -94,6 +106,7 @@ type rules struct {
 
 func (s rules) undo(c Change) {
 	switch {
+	case c.Kind == residency.KindForget:
 	case c.Kind == residency.KindException && c.granted:
 		delete(s.exceptions, c.Name)
 	case c.Kind == residency.KindException:
@@ -149,9 +162,10 @@ func prepend(spans []Span, earlier Span) []Span {
 	return append(spans, earlier)
 }
 
-// addRules goes back from the rules of the index through the changes, which reach from the start
-// of the period to the index. Nothing is known about the rules before knownMS.
-func (r *Report) addRules(x *attestindex.Index, changes []Change, knownMS int64) {
+// history goes back from the rules of the index through the changes, which reach from the start
+// of the period to the index, and sets r.Changes and r.Regions. Nothing is known about the rules
+// before knownMS.
+func (r *Report) history(x *attestindex.Index, changes []Change, knownMS int64) *history {
 	state := rules{map[string]attestindex.Region{}, map[string]bool{}}
 	for _, region := range x.Regions {
 		state.regions[region.Name] = region
@@ -181,6 +195,11 @@ func (r *Report) addRules(x *attestindex.Index, changes []Change, knownMS int64)
 		}
 		h.note(state, Span{FromMS: knownMS, ToMS: end})
 	}
+	return h
+}
+
+func (r *Report) addRules(x *attestindex.Index, changes []Change, knownMS int64) {
+	h := r.history(x, changes, knownMS)
 	for _, span := range h.unrecorded {
 		r.addTimeGap(Gap{Reason: gapNoRegions, Span: span})
 	}
@@ -190,6 +209,7 @@ func (r *Report) addRules(x *attestindex.Index, changes []Change, knownMS int64)
 
 func (r *Report) addTimeGap(g Gap) {
 	if g.FromMS < g.ToMS {
+		g.Risk = residency.MayCross
 		r.Gaps = append(r.Gaps, g)
 	}
 }
@@ -209,16 +229,24 @@ func (r *Report) addBoundaries(h *history, knownMS int64) {
 			r.addTimeGap(Gap{Reason: gapNoBoundary, Boundary: name, Span: Span{FromMS: span.ToMS, ToMS: end}})
 			end = span.FromMS
 		}
-		r.addTimeGap(Gap{Reason: gapNoBoundary, Boundary: name, Span: Span{FromMS: knownMS, ToMS: end}})
+		if !r.defaultStart || h.existed[name] == nil { // by default, each boundary has its own start
+			r.addTimeGap(Gap{Reason: gapNoBoundary, Boundary: name, Span: Span{FromMS: knownMS, ToMS: end}})
+		}
 	}
 }
 
 // changedAfterFirstCall leaves out the changes that created or ended the boundary, which are gaps.
 func (r *Report) changedAfterFirstCall(boundary string, existed []Span) bool {
 	in := func(region *attestindex.Region) bool { return region != nil && region.Boundary == boundary }
-	return r.firstCallMS != 0 && slices.ContainsFunc(r.Changes, func(c Change) bool {
+	var calls Span
+	for _, f := range r.Flows {
+		if f.Boundary == boundary {
+			calls.Include(f.Span)
+		}
+	}
+	return calls.FromMS != 0 && slices.ContainsFunc(r.Changes, func(c Change) bool {
 		within := func(s Span) bool { return s.FromMS < c.TimeMS && c.TimeMS < s.ToMS }
-		return in(c.before) != in(c.after) && c.TimeMS >= r.firstCallMS && slices.ContainsFunc(existed, within)
+		return in(c.before) != in(c.after) && c.TimeMS >= calls.FromMS+callPrecisionMS && slices.ContainsFunc(existed, within)
 	})
 }
 

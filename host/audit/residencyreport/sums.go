@@ -1,10 +1,9 @@
 package residencyreport
 
 import (
-	"math"
+	"cmp"
 	"strings"
 
-	"github.com/dodona-project/dodona/internal/attestindex"
 	"github.com/dodona-project/dodona/internal/residency"
 	"github.com/dodona-project/dodona/sdk/attest"
 )
@@ -15,22 +14,20 @@ type chainSums struct {
 	name   string
 	period Span
 
-	flows   map[residency.Route]*Flow
-	gaps    map[Gap]*Gap // by their fields that are not numbers
-	changes []Change     // also those after the period
+	flows    map[residency.Route]*Flow
+	gaps     map[Gap]*Gap // by their fields that are not numbers
+	changes  []Change     // also those after the period
+	oldestMS int64        // of the flows and changes; 0 if there is none
 }
 
-func newChainSums(name string, asked attestindex.Asked) *chainSums {
-	period := Span{FromMS: asked.FromUnix * 1000, ToMS: math.MaxInt64}
-	if asked.ToUnix != 0 {
-		period.ToMS = asked.ToUnix*1000 + 999
-	}
+func newChainSums(name string, period Span) *chainSums {
 	return &chainSums{name: name, period: period, flows: map[residency.Route]*Flow{}, gaps: map[Gap]*Gap{}}
 }
 
 func (s *chainSums) Change(c residency.Change) {
-	if s.name == attest.HostChain && c.Kind != residency.KindForget {
+	if s.name == attest.HostChain {
 		s.changes = append(s.changes, changeOf(c))
+		s.oldestMS = min(cmp.Or(s.oldestMS, c.TimeMS), c.TimeMS)
 	}
 }
 
@@ -39,9 +36,11 @@ func (s *chainSums) Flow(row residency.Flow) {
 		return
 	}
 	f := s.flow(row.Route)
-	add(&f.Count, row.Count)
-	add(&f.Failed, row.Failed)
+	residency.Add(&f.Count, row.Count)
+	residency.Add(&f.Failed, row.Failed)
+	f.Open = max(f.Open, row.Open)
 	f.Include(row.Span)
+	s.oldestMS = min(cmp.Or(s.oldestMS, row.FromMS), row.FromMS)
 }
 
 func (s *chainSums) flow(route residency.Route) *Flow {
@@ -61,23 +60,35 @@ func (s *chainSums) flow(route residency.Route) *Flow {
 	return s.flows[r]
 }
 
-func (s *chainSums) Gap(row residency.Gap) {
+func (s *chainSums) Gap(row residency.Gap) { s.addGap(row, false) }
+
+// maxNamedGaps is the number of a chain's gaps from which those that affect only the totals are merged
+// whatever their instance. A year can have a killed pod for every hour.
+const maxNamedGaps = 2000
+
+func (s *chainSums) addGap(row residency.Gap, open bool) {
 	if !s.period.Overlaps(row.Span) {
 		return
 	}
-	if row.Reason == residency.NoReports || row.Reason == residency.XDS || row.Reason == residency.OlderHost {
-		row.Count = 0 // it has no meaning
+	key := Gap{
+		Reason: row.Reason, Caller: row.Caller, CallerRegion: row.CallerRegion, Instance: row.Instance,
+		Boundary: row.Boundary, Risk: row.Risk.Or(residency.Uncounted), Open: open,
 	}
-	key := Gap{Reason: row.Reason, Caller: row.Caller, CallerRegion: row.CallerRegion}
 	if s.name != attest.HostChain {
 		key.Service = s.name
 	}
+	if len(s.gaps) >= maxNamedGaps && !key.Risk.MayLeave() {
+		key.Instance = ""
+	}
 	g := s.gaps[key]
 	if g == nil {
+		key = key.cloned()
 		g = new(key)
 		s.gaps[key] = g
 	}
 	g.Include(row.Span)
-	add(&g.Count, row.Count)
+	if kindOf(row.Reason).Unit != "" { // other counts have no meaning
+		residency.Add(&g.Count, row.Count)
+	}
 	g.LongestMS = max(g.LongestMS, row.LongestMS)
 }

@@ -38,8 +38,9 @@ const (
 	ExitWaitExpired = 10 // --max-wait expired
 )
 
-// ExitNothingCompared means that dona compare found no page that works on the old version.
-const ExitNothingCompared = 11
+// ExitInconclusive means that dona compare found no page that works on the old version, or that
+// dona attest verify cannot tell whether calls left a boundary.
+const ExitInconclusive = 11
 
 const (
 	kindPipe = "PIPE"

@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"fmt"
 	"os"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -21,7 +22,7 @@ type residencyFlags struct{ html, boundary string }
 
 func (f *residencyFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.html, "html", "", "write the data residency report to this HTML file; requires a DIR from fetch --all")
-	cmd.Flags().StringVar(&f.boundary, "boundary", "", "exit with 5 if a call left this boundary without an exception; requires a DIR from fetch --all")
+	cmd.Flags().StringVar(&f.boundary, "boundary", "", "conclude about this boundary only, and exit with 11 if calls may have left it unseen; requires a DIR from fetch --all")
 }
 
 func (f *residencyFlags) check(cmd *cobra.Command, dir string) error {
@@ -75,12 +76,44 @@ func verifyAll(ctx context.Context, a *cliapp.App, dir, keyFile string, o attest
 	if err := a.PrintResult(r, lines...); err != nil {
 		return err
 	}
-	if flags.boundary == "" || r.Verdict != residencyreport.Crossed {
-		return nil
+	return exitFor(r)
+}
+
+// exitFor returns an error if calls left without an exception, or may have left the requested
+// boundary. With --json, the result has the verdict, so no error object follows it.
+func exitFor(r *residencyreport.Report) error {
+	switch {
+	case r.Verdict == residencyreport.Crossed:
+		subject := "a boundary"
+		if r.Boundary != "" {
+			subject = "boundary " + r.Boundary
+		}
+		return &cliapp.Error{Exit: cliapp.ExitUnverified, Kind: cliapp.KindReported,
+			Message: fmt.Sprintf("calls that left %s without an exception: %d", subject, r.Totals.Crossing)}
+	case r.Boundary != "" && r.MayHaveLeft:
+		return &cliapp.Error{Exit: cliapp.ExitInconclusive, Kind: cliapp.KindReported,
+			Message: fmt.Sprintf("calls may have left boundary %s unseen%s", r.Boundary, adviceFor(r))}
 	}
-	// With --json, the result has the verdict, so no error object follows it.
-	return &cliapp.Error{Exit: cliapp.ExitUnverified, Kind: cliapp.KindReported,
-		Message: fmt.Sprintf("calls that left boundary %s without an exception: %d", flags.boundary, r.Totals.Crossing)}
+	return nil
+}
+
+// adviceFor says how to get a period without the gaps in which calls may have left.
+func adviceFor(r *residencyreport.Report) string {
+	var endMS int64
+	for _, g := range r.Gaps {
+		if !g.Risk.MayLeave() {
+			continue
+		}
+		if g.Open {
+			return "; for the callers that are still missing, see dona caller list"
+		}
+		endMS = max(endMS, g.ToMS)
+	}
+	if endMS == 0 || endMS >= r.ToMS {
+		return ""
+	}
+	after := time.UnixMilli(endMS).Add(time.Second).UTC()
+	return "; to report on the time after those gaps, fetch with --from " + after.Format(time.RFC3339)
 }
 
 func writePage(r *residencyreport.Report, file string) error {
@@ -103,7 +136,7 @@ func summaryLines(s render.Style, r *residencyreport.Report) []string {
 	switch r.Verdict {
 	case residencyreport.Crossed:
 		paint = s.Bad
-	case residencyreport.Contained:
+	case residencyreport.Contained, residencyreport.NothingLeft:
 		paint = s.Good
 	default:
 	}
@@ -126,5 +159,5 @@ func summaryLines(s render.Style, r *residencyreport.Report) []string {
 	}
 	section("calls that left or are unproven", r.Findings())
 	section("gaps", r.GapSummaries())
-	return append(lines, "", "Totals are a minimum, and traffic outside Dodona is not covered. --html and --json list what cannot be proved.")
+	return append(lines, "", "Traffic outside Dodona is not covered. --html and --json list what cannot be proved.")
 }

@@ -216,7 +216,7 @@ func (r *result) exitError(a *cliapp.App) error {
 		if strings.HasSuffix(r.Detail, rehearsal.ProtocolAdvice) {
 			advice = "it does not speak HTTP/1.1; for TLS, write https://; gRPC services cannot be compared"
 		}
-		failure.Exit, failure.Message = cliapp.ExitNothingCompared, cause+"; "+advice
+		failure.Exit, failure.Message = cliapp.ExitInconclusive, cause+"; "+advice
 	}
 	return failure
 }

@@ -1,0 +1,129 @@
+package residencyreport
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"sync"
+
+	"github.com/dodona-project/dodona/internal/attestindex"
+	"github.com/dodona-project/dodona/internal/residency"
+	"github.com/dodona-project/dodona/sdk/attest"
+)
+
+// A Collector makes a report from the rows of the chains. It needs every change of the rules from the
+// start of the period up to the index.
+type Collector struct {
+	index *attestindex.Index
+	asked Span // a zero start is the default period
+
+	// knownMS is the time before which entries are unavailable, so that not even the rules are known.
+	knownMS int64
+
+	mu     sync.Mutex
+	chains map[string]*chainSums
+}
+
+// NewCollector uses the period, the rules and the open gaps of an index, and not its chains.
+func NewCollector(x *attestindex.Index) *Collector {
+	c := &Collector{index: x, asked: Span{FromMS: x.Asked.FromUnix * 1000, ToMS: x.IssuedMS}, chains: map[string]*chainSums{}}
+	if x.Asked.ToUnix != 0 {
+		c.asked.ToMS = min(c.asked.ToMS, x.Asked.ToUnix*1000+999)
+	}
+	for _, g := range x.OpenGaps {
+		c.chain(attest.HostChain).addGap(g, true)
+	}
+	return c
+}
+
+// Rows returns the receiver of a chain's rows. Those of different chains may be used concurrently.
+func (c *Collector) Rows(chain string) residency.Rows { return c.chain(chain) }
+
+func (c *Collector) chain(name string) *chainSums {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.chains[name] == nil {
+		c.chains[name] = newChainSums(name, c.asked)
+	}
+	return c.chains[name]
+}
+
+// unavailable notes that a chain lacks its entries before firstMS, or all of them if that is 0.
+func (c *Collector) unavailable(chain string, firstMS int64) {
+	if chain == attest.PoolChain { // it has neither calls nor rules
+		return
+	}
+	firstMS = cmp.Or(firstMS, c.index.IssuedMS)
+	if chain == attest.HostChain || chain == attest.TotalsChain {
+		c.knownMS = max(c.knownMS, firstMS)
+	}
+	gap := Gap{Reason: residency.Unavailable, Service: chain, Risk: residency.MayCross}
+	gap.Span = Span{FromMS: c.asked.FromMS, ToMS: max(c.asked.FromMS, firstMS-1)}
+	c.chain(chain).gaps[gap] = &gap
+}
+
+// Report concludes. boundary, unless it is empty, limits the conclusion to that boundary, and must
+// have existed in the period. An error is an [attest.Fault].
+func (c *Collector) Report(boundary string) (*Report, error) {
+	x := c.index
+	r := &Report{
+		TrustDomain: x.TrustDomain, KeyID: x.KeyID, IssuedMS: x.IssuedMS, Boundary: boundary,
+		FromMS: c.asked.FromMS, ToMS: max(c.asked.FromMS, c.asked.ToMS), defaultStart: c.asked.FromMS == 0,
+		Flows: []Flow{}, Gaps: []Gap{}, Chains: []Chain{},
+	}
+	changes := c.chain(attest.HostChain).changes
+	slices.SortStableFunc(changes, func(a, b Change) int { return cmp.Compare(a.Seq, b.Seq) })
+	if r.defaultStart {
+		r.FromMS = min(c.defaultStart(changes, boundary), r.ToMS)
+	}
+	for _, s := range c.chains {
+		r.addSums(s)
+	}
+	slices.SortFunc(r.Flows, compareFlows)
+	r.addRules(x, changes, max(r.FromMS, c.knownMS))
+	slices.SortFunc(r.Gaps, compareGaps)
+	if boundary != "" && len(r.subjects()) == 0 {
+		return nil, r.unknownBoundary()
+	}
+	r.conclude()
+	return r, nil
+}
+
+// defaultStart returns when the boundary, or the first of all, began, as far as entries are available.
+// Without a boundary, it is the time of the oldest row.
+func (c *Collector) defaultStart(changes []Change, boundary string) int64 {
+	whole := &Report{FromMS: max(c.knownMS, 1), ToMS: c.asked.ToMS, Boundary: boundary}
+	start := int64(math.MaxInt64)
+	for name, spans := range whole.history(c.index, changes, whole.FromMS).existed {
+		if whole.concerns(name) {
+			start = min(start, spans[len(spans)-1].FromMS)
+		}
+	}
+	// A start of 1 is a boundary whose creation the log has lost.
+	if start > 1 && start != math.MaxInt64 {
+		return start
+	}
+	oldest := c.asked.ToMS
+	for _, s := range c.chains {
+		oldest = min(oldest, cmp.Or(s.oldestMS, oldest))
+	}
+	return max(oldest, c.knownMS)
+}
+
+// addSums leaves out what ended before the default period, except for crossings.
+func (r *Report) addSums(s *chainSums) {
+	for _, f := range s.flows {
+		if f.ToMS >= r.FromMS || f.Result == residency.Crossing {
+			flow := *f
+			flow.Count = max(flow.Count, flow.Open)
+			r.Flows = append(r.Flows, flow)
+		}
+	}
+	for _, g := range s.gaps {
+		if g.ToMS >= r.FromMS {
+			gap := *g
+			gap.Span = Span{FromMS: max(g.FromMS, r.FromMS), ToMS: min(g.ToMS, r.ToMS)}
+			r.Gaps = append(r.Gaps, gap)
+		}
+	}
+}
