@@ -5,7 +5,7 @@ import "encoding/json"
 const nodeExample = "examples/plugins/node-http/"
 
 // nodeBuildTools check and bundle a plugin. None of them is required to run it.
-var nodeBuildTools = map[string]string{"@types/node": "18.19.130", "esbuild": "0.28.2", "typescript": "7.1.2"}
+var nodeBuildTools = map[string]string{"@types/node": "26.6.13", "esbuild": "0.28.2", "typescript": "7.1.2"}
 
 // addNode adds a TypeScript package that shares the example's implementation of the protocol.
 func (p *project) addNode() {

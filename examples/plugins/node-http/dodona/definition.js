@@ -56,7 +56,7 @@ function fail(code, message) {
  */
 exports.run = (plugin, method) => {
   const major = Number.parseInt(process.versions.node, 10);
-  if (major < 18) fail(1, `this plugin requires Node.js 18 or later, but ${process.execPath} is ${process.version}`);
+  if (major < 26) fail(1, `this plugin requires Node.js 26 or later, but ${process.execPath} is ${process.version}`);
   const description = {
     name: plugin.name,
     version: plugin.version,

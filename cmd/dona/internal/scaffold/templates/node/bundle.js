@@ -95,7 +95,7 @@ exports.bundle = async (define) => {
       entryPoints: ['main.ts'],
       bundle: true,
       platform: 'node',
-      target: 'node18',
+      target: 'node26',
       define,
       write: false,
       metafile: true,
