@@ -2,6 +2,7 @@ package attestcmd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"maps"
@@ -114,6 +115,11 @@ func (c *cluster) write(chain, kind string, detail map[string]string) {
 	}))
 }
 
+func (c *cluster) minute() residency.Span {
+	now := c.now().UnixMilli()
+	return residency.Span{FromMS: now - 59_000, ToMS: now}
+}
+
 // lastMinute adds the period of a summary.
 func (c *cluster) lastMinute(detail map[string]string) map[string]string {
 	now := c.now().UnixMilli()
@@ -147,11 +153,12 @@ func (c *cluster) setException(service string, granted bool) {
 // calls records a row such as "front eu-west network eu us-east network crossing".
 func (c *cluster) calls(service, row string, count uint64) {
 	c.services[service] = true
-	flow := residency.Flow{Route: residency.RouteOf(strings.Fields(row)), Count: count}
+	flow := residency.Flow{Route: residency.RouteOf(strings.Fields(row)), Count: count, Span: c.minute()}
 	c.write(service, residency.KindFlow, c.lastMinute(residency.FlowDetail([]residency.Flow{flow})))
 }
 
 func (c *cluster) gap(g residency.Gap) {
+	g.Span = cmp.Or(g.Span, c.minute())
 	c.write(audit.HostChain, residency.KindGap, c.lastMinute(residency.GapDetail([]residency.Gap{g})))
 }
 
