@@ -1,6 +1,6 @@
 module ofrepclient
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/open-feature/go-sdk v1.20.0
