@@ -15,6 +15,7 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/residency"
 	"github.com/dodona-project/dodona/sdk/attest"
 )
 
@@ -65,7 +66,11 @@ type Attester struct {
 	Store   store.Store // guarded, see Guard
 	Log     *Log
 	Signer  *Signer
-	Archive *Retention // nil leaves out archived entries
+	Archive *Retention // nil leaves out archived entries, and adds no totals
+
+	// OpenGaps, if set, lists the gaps that had not ended at an index's time. It runs before the
+	// pending counts are chained, and may wait for callers to report.
+	OpenGaps func(ctx context.Context, issuedMS int64) ([]residency.Gap, error)
 }
 
 // Report returns a signed report: the smallest run of entries without gaps that

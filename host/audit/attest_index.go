@@ -30,6 +30,11 @@ func (a *Attester) SignIndex(ctx context.Context, x attestindex.Index, services 
 		return nil, nil, err
 	}
 	slices.Sort(existing)
+	if a.OpenGaps != nil {
+		if x.OpenGaps, err = a.OpenGaps(ctx, x.IssuedMS); err != nil {
+			return nil, nil, err
+		}
+	}
 	if err := a.Log.Summarize(ctx, a.Store, ""); err != nil {
 		return nil, nil, err
 	}

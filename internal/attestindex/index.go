@@ -26,6 +26,9 @@ type Index struct {
 	// OpenGaps are the gaps that had not ended at IssuedMS, where their spans end. Each is in the log once it has.
 	OpenGaps []residency.Gap `json:"open_gaps,omitempty"`
 	Chains   []Chain         `json:"chains"` // sorted by name
+	// Totals is the chain @totals, if it has entries. It is not among Chains, where earlier
+	// verifiers reject its name.
+	Totals *Chain `json:"totals,omitempty"`
 }
 
 // Asked is the requested period, in Unix seconds. It is inclusive, and 0 is unbounded.
@@ -50,9 +53,12 @@ type Chain struct {
 	// shows whether a report lacks anything if it starts after archived or expired entries.
 	BeforeSeq uint64 `json:"before_seq,omitempty"`
 	// SummedSeq is the entry up to which the chain @totals, as far as the index lists it, stands for
-	// this chain, or 0.
+	// this chain, or 0. A total whose range ends after it was appended concurrently, and does not count.
 	SummedSeq uint64 `json:"summed_seq,omitempty"`
-	Deleted   bool   `json:"deleted,omitempty"` // its service does not exist
+	// ExpiredMS is the latest time that the chain's deleted entries concern, or 0 if there is none or
+	// the time is unknown.
+	ExpiredMS int64 `json:"expired_ms,omitempty"`
+	Deleted   bool  `json:"deleted,omitempty"` // its service does not exist
 }
 
 // Encode returns the bytes that the signature covers.
