@@ -23,7 +23,7 @@ const (
 
 // The keys of a total's entries, separated by spaces.
 const (
-	TotalKeys  = "chain first_seq last_seq last_hash part parts from_ms to_ms"
+	TotalKeys  = "chain first_seq last_seq last_hash written_ms part parts from_ms to_ms"
 	ChangeKeys = "change_seq change_ms change_kind change_actor"
 )
 
@@ -35,6 +35,7 @@ type Range struct {
 	Chain             string
 	FirstSeq, LastSeq uint64
 	LastHash          string // in hex
+	LastMS            int64  // when the last one was written; if it is unavailable, the latest possible time
 }
 
 // A Summary is merged rows.
@@ -84,10 +85,9 @@ type Total struct {
 	Summary
 }
 
-// TotalEntries returns the kind and detail of each entry of a total, whose range was written until
-// writtenMS. There is none without rows.
-func TotalEntries(r Range, writtenMS int64, s Summary) (kinds []string, details []map[string]string) {
-	span := Span{writtenMS, writtenMS}
+// TotalEntries returns the kind and detail of each entry of a total. There is none without rows.
+func TotalEntries(r Range, s Summary) (kinds []string, details []map[string]string) {
+	span := Span{r.LastMS, r.LastMS}
 	include := func(row Span) { span = Span{min(span.FromMS, row.FromMS), max(span.ToMS, row.ToMS)} }
 	for flows := range chunks(s.Flows, Flow.bytes) {
 		kinds, details = append(kinds, KindTotalFlows), append(details, FlowDetail(flows))
@@ -108,7 +108,7 @@ func TotalEntries(r Range, writtenMS int64, s Summary) (kinds []string, details 
 		include(Span{c.TimeMS, c.TimeMS})
 	}
 	for i, detail := range details {
-		detail["chain"], detail["last_hash"] = r.Chain, r.LastHash
+		detail["chain"], detail["last_hash"], detail["written_ms"] = r.Chain, r.LastHash, decimal(r.LastMS)
 		detail["first_seq"], detail["last_seq"] = decimal(r.FirstSeq), decimal(r.LastSeq)
 		detail["from_ms"], detail["to_ms"] = decimal(span.FromMS), decimal(span.ToMS)
 		if len(details) > 1 {
@@ -144,7 +144,7 @@ func ReadTotal(e *Entry) (t Total, err error) {
 		}
 		return n
 	}
-	t.Range = Range{e.Value("chain"), number("first_seq", ""), number("last_seq", ""), e.Value("last_hash")}
+	t.Range = Range{e.Value("chain"), number("first_seq", ""), number("last_seq", ""), e.Value("last_hash"), int64(number("written_ms", ""))}
 	t.Part, t.Parts = number("part", "1"), number("parts", "1")
 	t.Span = Span{int64(number("from_ms", "")), int64(number("to_ms", ""))}
 	var invalidRows error
