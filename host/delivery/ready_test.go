@@ -72,7 +72,7 @@ func TestDeploymentWaitsForEveryBoundary(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			return table.Save(tx)
+			return table.Save(tx, false)
 		})
 		w.endpoints("blue", "us", 1)
 		w.endpoints("blue", "west", 1)

@@ -39,7 +39,7 @@ func (r *releases) defineRegion(name, boundary string) {
 		r.must(err)
 		table, err = table.With(name, &donav1.Region{Name: name, Boundary: boundary}, tx.Now())
 		r.must(err)
-		return table.Save(tx)
+		return table.Save(tx, false)
 	})
 }
 

@@ -64,7 +64,7 @@ func urgentKey(service string) string          { return "svc/" + service + "/urg
 func removedKey(service string) string         { return "svc/" + service + "/removed" }
 func weightsKey(service string) string         { return "svc/" + service + "/weights" }
 func quarantineKey(service string) string      { return "svc/" + service + "/quarantine" }
-func policyKey(service string) string          { return "svc/" + service + "/policy" }
+func policyKey(service string) string          { return regions.PolicyKey(service) }
 func planKey(service string) string            { return "svc/" + service + "/plan" }
 func planningKey(service string) string        { return "planning/" + service }
 func flagIndex(service string) string          { return "svc/" + service + "/flag" }

@@ -242,6 +242,311 @@ func (x *PastRegistration) GetAfterVersion() uint64 {
 	return 0
 }
 
+// past-regions: the rules that applied earlier, for late reports and for callers that still have
+// them. Times are by the store's clock.
+type RuleHistory struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tables        []*PastRegions         `protobuf:"bytes,1,rep,name=tables,proto3" json:"tables,omitempty"`         // oldest first; a time that none covers is unknown
+	Exceptions    []*PastException       `protobuf:"bytes,2,rep,name=exceptions,proto3" json:"exceptions,omitempty"` // in the order in which they ended
+	Forgotten     *PastException         `protobuf:"bytes,3,opt,name=forgotten,proto3" json:"forgotten,omitempty"`   // the latest that was dropped from exceptions, for any service
+	Losses        []*LostTime            `protobuf:"bytes,4,rep,name=losses,proto3" json:"losses,omitempty"`         // oldest first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RuleHistory) Reset() {
+	*x = RuleHistory{}
+	mi := &file_state_v1_region_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RuleHistory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RuleHistory) ProtoMessage() {}
+
+func (x *RuleHistory) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_region_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RuleHistory.ProtoReflect.Descriptor instead.
+func (*RuleHistory) Descriptor() ([]byte, []int) {
+	return file_state_v1_region_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *RuleHistory) GetTables() []*PastRegions {
+	if x != nil {
+		return x.Tables
+	}
+	return nil
+}
+
+func (x *RuleHistory) GetExceptions() []*PastException {
+	if x != nil {
+		return x.Exceptions
+	}
+	return nil
+}
+
+func (x *RuleHistory) GetForgotten() *PastException {
+	if x != nil {
+		return x.Forgotten
+	}
+	return nil
+}
+
+func (x *RuleHistory) GetLosses() []*LostTime {
+	if x != nil {
+		return x.Losses
+	}
+	return nil
+}
+
+type PastRegions struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Regions           *Regions               `protobuf:"bytes,1,opt,name=regions,proto3" json:"regions,omitempty"`                                               // absent = none had been defined yet
+	Version           uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`                                              // of their record
+	ReplacedMs        int64                  `protobuf:"varint,3,opt,name=replaced_ms,json=replacedMs,proto3" json:"replaced_ms,omitempty"`                      // changed_ms of their successor
+	ExcludedEndpoints bool                   `protobuf:"varint,4,opt,name=excluded_endpoints,json=excludedEndpoints,proto3" json:"excluded_endpoints,omitempty"` // their successor excluded endpoints that they allowed, or may have
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *PastRegions) Reset() {
+	*x = PastRegions{}
+	mi := &file_state_v1_region_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PastRegions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PastRegions) ProtoMessage() {}
+
+func (x *PastRegions) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_region_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PastRegions.ProtoReflect.Descriptor instead.
+func (*PastRegions) Descriptor() ([]byte, []int) {
+	return file_state_v1_region_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *PastRegions) GetRegions() *Regions {
+	if x != nil {
+		return x.Regions
+	}
+	return nil
+}
+
+func (x *PastRegions) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *PastRegions) GetReplacedMs() int64 {
+	if x != nil {
+		return x.ReplacedMs
+	}
+	return 0
+}
+
+func (x *PastRegions) GetExcludedEndpoints() bool {
+	if x != nil {
+		return x.ExcludedEndpoints
+	}
+	return false
+}
+
+type PastException struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	GrantedMs     int64                  `protobuf:"varint,2,opt,name=granted_ms,json=grantedMs,proto3" json:"granted_ms,omitempty"`
+	EndedMs       int64                  `protobuf:"varint,3,opt,name=ended_ms,json=endedMs,proto3" json:"ended_ms,omitempty"`
+	EndedVersion  uint64                 `protobuf:"varint,4,opt,name=ended_version,json=endedVersion,proto3" json:"ended_version,omitempty"` // snapshots of this version and later ones do not have it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PastException) Reset() {
+	*x = PastException{}
+	mi := &file_state_v1_region_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PastException) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PastException) ProtoMessage() {}
+
+func (x *PastException) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_region_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PastException.ProtoReflect.Descriptor instead.
+func (*PastException) Descriptor() ([]byte, []int) {
+	return file_state_v1_region_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *PastException) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *PastException) GetGrantedMs() int64 {
+	if x != nil {
+		return x.GrantedMs
+	}
+	return 0
+}
+
+func (x *PastException) GetEndedMs() int64 {
+	if x != nil {
+		return x.EndedMs
+	}
+	return 0
+}
+
+func (x *PastException) GetEndedVersion() uint64 {
+	if x != nil {
+		return x.EndedVersion
+	}
+	return 0
+}
+
+// The store has lost what was written in this time, which may have included changes of the rules.
+type LostTime struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	FromMs        int64                  `protobuf:"varint,1,opt,name=from_ms,json=fromMs,proto3" json:"from_ms,omitempty"`
+	ToMs          int64                  `protobuf:"varint,2,opt,name=to_ms,json=toMs,proto3" json:"to_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LostTime) Reset() {
+	*x = LostTime{}
+	mi := &file_state_v1_region_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LostTime) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LostTime) ProtoMessage() {}
+
+func (x *LostTime) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_region_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LostTime.ProtoReflect.Descriptor instead.
+func (*LostTime) Descriptor() ([]byte, []int) {
+	return file_state_v1_region_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *LostTime) GetFromMs() int64 {
+	if x != nil {
+		return x.FromMs
+	}
+	return 0
+}
+
+func (x *LostTime) GetToMs() int64 {
+	if x != nil {
+		return x.ToMs
+	}
+	return 0
+}
+
+// alarm/crossing/<service>; index alarm/crossing, by the time of the latest. Calls that left their
+// boundary without an exception.
+type RecentCrossing struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Text          string                 `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecentCrossing) Reset() {
+	*x = RecentCrossing{}
+	mi := &file_state_v1_region_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecentCrossing) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecentCrossing) ProtoMessage() {}
+
+func (x *RecentCrossing) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_region_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecentCrossing.ProtoReflect.Descriptor instead.
+func (*RecentCrossing) Descriptor() ([]byte, []int) {
+	return file_state_v1_region_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *RecentCrossing) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
 var File_state_v1_region_proto protoreflect.FileDescriptor
 
 const file_state_v1_region_proto_rawDesc = "" +
@@ -261,7 +566,31 @@ const file_state_v1_region_proto_rawDesc = "" +
 	"\x10PastRegistration\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12#\n" +
-	"\rafter_version\x18\x03 \x01(\x04R\fafterVersionB\x95\x01\n" +
+	"\rafter_version\x18\x03 \x01(\x04R\fafterVersion\"\xd8\x01\n" +
+	"\vRuleHistory\x12-\n" +
+	"\x06tables\x18\x01 \x03(\v2\x15.state.v1.PastRegionsR\x06tables\x127\n" +
+	"\n" +
+	"exceptions\x18\x02 \x03(\v2\x17.state.v1.PastExceptionR\n" +
+	"exceptions\x125\n" +
+	"\tforgotten\x18\x03 \x01(\v2\x17.state.v1.PastExceptionR\tforgotten\x12*\n" +
+	"\x06losses\x18\x04 \x03(\v2\x12.state.v1.LostTimeR\x06losses\"\xa4\x01\n" +
+	"\vPastRegions\x12+\n" +
+	"\aregions\x18\x01 \x01(\v2\x11.state.v1.RegionsR\aregions\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1f\n" +
+	"\vreplaced_ms\x18\x03 \x01(\x03R\n" +
+	"replacedMs\x12-\n" +
+	"\x12excluded_endpoints\x18\x04 \x01(\bR\x11excludedEndpoints\"\x88\x01\n" +
+	"\rPastException\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1d\n" +
+	"\n" +
+	"granted_ms\x18\x02 \x01(\x03R\tgrantedMs\x12\x19\n" +
+	"\bended_ms\x18\x03 \x01(\x03R\aendedMs\x12#\n" +
+	"\rended_version\x18\x04 \x01(\x04R\fendedVersion\"8\n" +
+	"\bLostTime\x12\x17\n" +
+	"\afrom_ms\x18\x01 \x01(\x03R\x06fromMs\x12\x13\n" +
+	"\x05to_ms\x18\x02 \x01(\x03R\x04toMs\"$\n" +
+	"\x0eRecentCrossing\x12\x12\n" +
+	"\x04text\x18\x01 \x01(\tR\x04textB\x95\x01\n" +
 	"\fcom.state.v1B\vRegionProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -276,23 +605,33 @@ func file_state_v1_region_proto_rawDescGZIP() []byte {
 	return file_state_v1_region_proto_rawDescData
 }
 
-var file_state_v1_region_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_state_v1_region_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_state_v1_region_proto_goTypes = []any{
 	(*Regions)(nil),           // 0: state.v1.Regions
 	(*RegionState)(nil),       // 1: state.v1.RegionState
 	(*PastRegistrations)(nil), // 2: state.v1.PastRegistrations
 	(*PastRegistration)(nil),  // 3: state.v1.PastRegistration
-	(*v1.Region)(nil),         // 4: dona.v1.Region
+	(*RuleHistory)(nil),       // 4: state.v1.RuleHistory
+	(*PastRegions)(nil),       // 5: state.v1.PastRegions
+	(*PastException)(nil),     // 6: state.v1.PastException
+	(*LostTime)(nil),          // 7: state.v1.LostTime
+	(*RecentCrossing)(nil),    // 8: state.v1.RecentCrossing
+	(*v1.Region)(nil),         // 9: dona.v1.Region
 }
 var file_state_v1_region_proto_depIdxs = []int32{
 	1, // 0: state.v1.Regions.regions:type_name -> state.v1.RegionState
-	4, // 1: state.v1.RegionState.region:type_name -> dona.v1.Region
+	9, // 1: state.v1.RegionState.region:type_name -> dona.v1.Region
 	3, // 2: state.v1.PastRegistrations.registrations:type_name -> state.v1.PastRegistration
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	5, // 3: state.v1.RuleHistory.tables:type_name -> state.v1.PastRegions
+	6, // 4: state.v1.RuleHistory.exceptions:type_name -> state.v1.PastException
+	6, // 5: state.v1.RuleHistory.forgotten:type_name -> state.v1.PastException
+	7, // 6: state.v1.RuleHistory.losses:type_name -> state.v1.LostTime
+	0, // 7: state.v1.PastRegions.regions:type_name -> state.v1.Regions
+	8, // [8:8] is the sub-list for method output_type
+	8, // [8:8] is the sub-list for method input_type
+	8, // [8:8] is the sub-list for extension type_name
+	8, // [8:8] is the sub-list for extension extendee
+	0, // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_region_proto_init() }
@@ -306,7 +645,7 @@ func file_state_v1_region_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_region_proto_rawDesc), len(file_state_v1_region_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -133,7 +133,7 @@ func (e Editor) attempt(ctx context.Context, actor string, o Options, edits []Ed
 		if final.version != p.version {
 			return errConcurrent
 		}
-		if err := final.after.Save(tx); err != nil {
+		if err := final.after.Save(tx, len(reply.ExcludedEndpoints) > 0); err != nil {
 			return err
 		}
 		for _, name := range final.changed {

@@ -26,7 +26,7 @@ func (c *cluster) define(name, boundary string) {
 		c.must(err)
 		table, err = table.With(name, &donav1.Region{Name: name, Boundary: boundary}, tx.Now())
 		c.must(err)
-		return table.Save(tx)
+		return table.Save(tx, false)
 	})
 }
 

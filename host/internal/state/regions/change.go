@@ -110,8 +110,14 @@ func (t *Table) Replace(name string, next *donav1.Region, now time.Time) (*Table
 	return newTable(state)
 }
 
-// Save stores a table, which gives the snapshot of every service a new version.
-func (t *Table) Save(tx store.Tx) error { return store.Save(tx, Key, t.state) }
+// Save stores a table, which gives the snapshot of every service a new version. excludesEndpoints
+// is whether its networks may exclude an endpoint that the stored table allows.
+func (t *Table) Save(tx store.Tx, excludesEndpoints bool) error {
+	if err := rememberTable(tx, t, excludesEndpoints); err != nil {
+		return err
+	}
+	return store.Save(tx, Key, t.state)
+}
 
 // Preview returns a transaction in which [Load] returns this table.
 func (t *Table) Preview(tx store.ReadTx) store.ReadTx { return preview{tx, t} }

@@ -57,7 +57,7 @@ func (s *simulation) applyLayout() {
 			must(s.t, err)
 			table, err = table.With(name, region, tx.Now())
 			must(s.t, err)
-			return table.Save(tx)
+			return table.Save(tx, false)
 		}))
 	}
 	s.runIn(stable, s.layout.stable...)
