@@ -56,7 +56,6 @@ type page struct {
 	*Report
 	Style     template.CSS
 	Headline  tone
-	Picture   picture
 	Unproven  uint64
 	Unbounded uint64     // of the unproven calls, those from outside the boundary
 	Exceeds   bool       // the totals have calls from outside the period
@@ -124,7 +123,7 @@ func (r *Report) HTML() ([]byte, error) {
 func (r *Report) page() *page {
 	p := &page{
 		Report: r, Style: template.CSS(pageCSS + lightDark.ReplaceAllString(pictureCSS, "$1")), //nolint:gosec // embedded files
-		Headline: headlines[r.Verdict], Picture: draw(r.Flows, r.Regions), Unproven: r.Totals.Doubtful,
+		Headline: headlines[r.Verdict], Unproven: r.Totals.Doubtful,
 	}
 	residency.Add(&p.Unproven, r.Totals.Declared)
 	residency.Add(&p.Unproven, r.Totals.Transition)
