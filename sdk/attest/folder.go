@@ -1,6 +1,9 @@
 package attest
 
 import (
+	"bytes"
+	"compress/gzip"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -54,14 +57,50 @@ func readFile(dir fs.FS, name string, limit int64) ([]byte, error) {
 	return data, nil
 }
 
-// ReadPage reads the n-th report of a directory, counting from 1.
+// GzipSuffix follows the name of a report that is compressed. The signature covers the report
+// without compression.
+const GzipSuffix = ".gz"
+
+// ReadPage reads the n-th report of a directory, counting from 1. It may be compressed.
 func ReadPage(dir fs.FS, n int) (p Page, err error) {
 	var signature string
 	p.Name, signature = PageName(n)
-	if p.Report, err = readFile(dir, p.Name, MaxReportBytes); err == nil {
+	if p.Report, err = readReport(dir, p.Name); err == nil {
 		p.Signature, err = readFile(dir, signature, maxSmallFile)
 	}
 	return p, err
+}
+
+func readReport(dir fs.FS, name string) ([]byte, error) {
+	report, plainErr := readFile(dir, name, MaxReportBytes)
+	if !errors.Is(plainErr, fs.ErrNotExist) {
+		return report, plainErr
+	}
+	packed, err := readFile(dir, name+GzipSuffix, MaxReportBytes)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, plainErr
+	}
+	if err != nil {
+		return nil, err
+	}
+	if report, err = gunzip(packed); err != nil {
+		return nil, &Fault{Page: name + GzipSuffix, Cause: "cannot be decompressed: " + err.Error()}
+	}
+	return report, nil
+}
+
+func gunzip(packed []byte) ([]byte, error) {
+	z, err := gzip.NewReader(bytes.NewReader(packed))
+	if err != nil {
+		return nil, err
+	}
+	size := binary.LittleEndian.Uint32(packed[len(packed)-4:]) // the trailer declares it
+	report := bytes.NewBuffer(make([]byte, 0, min(size, MaxReportBytes)+bytes.MinRead))
+	n, err := report.ReadFrom(io.LimitReader(z, MaxReportBytes+1))
+	if n > MaxReportBytes {
+		return nil, fmt.Errorf("the report exceeds %d bytes", MaxReportBytes)
+	}
+	return report.Bytes(), err
 }
 
 // ReadNonce returns the nonce of a directory of reports, or nil if it has none.

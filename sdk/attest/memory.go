@@ -100,12 +100,13 @@ func OpenMemory(path string) (*Memory, error) {
 			return nil, bad("the key of " + k.TrustDomain + " " + err.Error())
 		}
 	}
+	slices.SortFunc(m.data.Chains, compareRows)
 	return m, nil
 }
 
 // Seen returns a chain's checkpoint for [Options.Seen], or nil if there is none.
 func (m *Memory) Seen(trustDomain, chain string) *Seen {
-	if i := m.row(trustDomain, chain); i >= 0 {
+	if i, found := m.row(trustDomain, chain); found {
 		seen := m.data.Chains[i].Seen
 		return &seen
 	}
@@ -143,32 +144,34 @@ func (m *Memory) RememberAll(results []*Result, key ed25519.PublicKey) error {
 		return err
 	}
 	m.data = newest.data
+	pem := string(EncodeKey(key))
 	for _, r := range results {
-		m.add(r, key)
+		m.add(r, pem)
 	}
 	slices.SortFunc(m.data.Keys, func(a, b rememberKey) int { return cmp.Compare(a.TrustDomain, b.TrustDomain) })
-	slices.SortFunc(m.data.Chains, func(a, b rememberRow) int {
-		return cmp.Or(cmp.Compare(a.TrustDomain, b.TrustDomain), cmp.Compare(a.Chain, b.Chain))
-	})
 	return m.write()
 }
 
-func (m *Memory) add(r *Result, key ed25519.PublicKey) {
+func (m *Memory) add(r *Result, pem string) {
 	if r.Now.Seq > 0 {
 		row := rememberRow{r.TrustDomain, r.Service, r.Now}
-		switch i := m.row(r.TrustDomain, r.Service); {
-		case i < 0:
-			m.data.Chains = append(m.data.Chains, row)
+		switch i, found := m.row(r.TrustDomain, r.Service); {
+		case !found:
+			m.data.Chains = slices.Insert(m.data.Chains, i, row)
 		case m.data.Chains[i].Seq <= row.Seq:
 			m.data.Chains[i] = row
 		}
 	}
 	m.data.Keys = slices.DeleteFunc(m.data.Keys, func(k rememberKey) bool { return k.TrustDomain == r.TrustDomain })
-	m.data.Keys = append(m.data.Keys, rememberKey{r.TrustDomain, string(EncodeKey(key))})
+	m.data.Keys = append(m.data.Keys, rememberKey{r.TrustDomain, pem})
 }
 
-func (m *Memory) row(trustDomain, chain string) int {
-	return slices.IndexFunc(m.data.Chains, func(r rememberRow) bool { return r.TrustDomain == trustDomain && r.Chain == chain })
+func (m *Memory) row(trustDomain, chain string) (i int, found bool) {
+	return slices.BinarySearchFunc(m.data.Chains, rememberRow{TrustDomain: trustDomain, Chain: chain}, compareRows)
+}
+
+func compareRows(a, b rememberRow) int {
+	return cmp.Or(cmp.Compare(a.TrustDomain, b.TrustDomain), cmp.Compare(a.Chain, b.Chain))
 }
 
 func (m *Memory) write() error {

@@ -7,7 +7,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"time"
 )
 
 // A Page is one report, exactly as the host sent it, with its signature. An attestation has one
@@ -27,10 +26,12 @@ type Options struct {
 	Service, Nonce *string
 	// Seen is the chain's last checkpoint, or nil. Use [Parse] to find a page's chain.
 	Seen *Seen
-	// AllowGap accepts missing entries before the first report: after the checkpoint or,
-	// without a checkpoint or a start time, after the beginning of the chain. They are not
-	// verified.
+	// AllowGap accepts reports that have no start time and do not begin with the chain, although
+	// there is no checkpoint. The entries before them are not verified.
 	AllowGap bool
+	// Through, unless it is 0, accepts reports that reach this entry even if the last one is
+	// marked to continue.
+	Through uint64
 	// OnReport, unless it is nil, is called with each report in order, once its signature and
 	// entries are verified. Its error stops the verification and is returned. A later check can
 	// still fail, so use what it collects only if the verification succeeds.
@@ -55,6 +56,7 @@ type Result struct {
 	Checked     []string // what was verified, one sentence each
 	NotProvable []string // what this attestation cannot prove, one sentence each
 	Now         Seen     // the checkpoint for the next verification
+	Continuity  Continuity
 
 	// References to evidence whose file [VerifyDir] verified, or did not find.
 	Evidence, MissingEvidence uint64
@@ -89,7 +91,8 @@ func (v *verifier) add(p Page) error {
 }
 
 func (v *verifier) finish() (*Result, error) {
-	if v.last.NextSeq != 0 {
+	reached := v.o.Through != 0 && v.last.LastSeq >= v.o.Through
+	if v.last.NextSeq != 0 && !reached {
 		return nil, &Fault{Page: v.pageName, Chain: v.last.Service, Seq: v.last.NextSeq,
 			Cause: "is missing: the report continues at this entry, but there is no further report"}
 	}
@@ -352,7 +355,7 @@ func (v *verifier) result(pages int) (*Result, error) {
 	allowed, denied, unnamed := v.decisions.totals()
 	checked("%s allowed, each into a region that its rule allows; %d denied", counted(allowed, "call"), denied)
 
-	if err := v.continues(r, checked, open); err != nil {
+	if err := v.continues(r); err != nil {
 		return nil, err
 	}
 	v.describeRange(r, open)
@@ -396,44 +399,19 @@ func (v *verifier) describeRange(r *Result, open func(string, ...any)) {
 	}
 }
 
-// continues compares with what was seen before, and says what to remember.
-func (v *verifier) continues(r *Result, checked, open func(string, ...any)) error {
-	r.Now = Seen{Head: r.Head, IssuedMS: r.IssuedMS, Nonce: r.Nonce}
-	seen := v.o.Seen
-	if seen == nil {
-		open("that the log was not truncated or rewritten: there is no saved checkpoint to compare against")
-		return nil
+// continues compares the reports with the checkpoint, and sets the next one.
+func (v *verifier) continues(r *Result) error {
+	hash := v.seenHash
+	if seen := v.o.Seen; seen != nil && v.from != nil && v.from.FirstSeq == seen.Seq+1 {
+		hash = v.from.FirstPrev
 	}
-	bad := func(seq uint64, format string, args ...any) error {
-		return &Fault{Chain: r.Service, Seq: seq, Cause: fmt.Sprintf(format, args...)}
+	if err := r.Continue(v.o.Seen, hash); err != nil {
+		return err
 	}
-	when := func(ms int64) string { return time.UnixMilli(ms).UTC().Format(time.RFC3339) }
-	switch {
-	case r.Head.Seq < seen.Seq:
-		if r.IssuedMS < seen.IssuedMS {
-			return bad(0, "this is a replay of an older report: it was issued at %s (nonce %.80q) with head %d, but the saved checkpoint is from %s (nonce %.80q) with head %d",
-				when(r.IssuedMS), r.Nonce, r.Head.Seq, when(seen.IssuedMS), seen.Nonce, seen.Seq)
-		}
-		return bad(r.Head.Seq+1, "is missing: the chain now ends at entry %d, but the saved checkpoint is entry %d: the log was truncated", r.Head.Seq, seen.Seq)
-	case r.Head.Seq == seen.Seq && r.Head.Hash != seen.Hash,
-		v.seenHash != "" && v.seenHash != seen.Hash:
-		return bad(seen.Seq, "does not match the saved checkpoint hash %s: history was rewritten at or before this entry", seen.Hash)
-	case v.from != nil && v.from.FirstSeq == seen.Seq+1 && v.from.FirstPrev != seen.Hash:
-		return bad(v.from.FirstSeq, "does not link to the saved checkpoint at entry %d: history was rewritten", seen.Seq)
-	case v.seenHash != "" || v.from != nil && v.from.FirstSeq == seen.Seq+1 || r.Head.Seq == seen.Seq:
-		checked("the chain continues from the saved checkpoint at entry %d", seen.Seq)
-		return nil
-	case r.LastSeq < seen.Seq: // a look back, or none at all
-		r.Now = *seen
-		open("that the chain still includes the saved checkpoint at entry %d: the reports end before it", seen.Seq)
-		return nil
-	case v.o.AllowGap:
-		open("that entries %d to %d, between the saved checkpoint and these reports, are unchanged: they are not included", seen.Seq+1, r.FirstSeq-1)
-		return nil
-	case r.Older != nil && r.Older.LastSeq > seen.Seq:
-		return bad(seen.Seq+1, "is missing: the saved checkpoint is entry %d, but the reports start at %d, and entries up to %d were archived or deleted; if a fetch without --from or --from-seq omits them too, accept the gap with --allow-gap", seen.Seq, r.FirstSeq, r.Older.LastSeq)
+	if r.Continuity == EndsBefore {
+		r.Now = *v.o.Seen // a later report can still be compared with it
 	}
-	return bad(seen.Seq+1, "is missing: the saved checkpoint is entry %d, but the reports start at %d; fetch with --from-seq %d, or accept the gap with --allow-gap", seen.Seq, r.FirstSeq, seen.Seq+1)
+	return nil
 }
 
 // counted writes "1 call", "2 calls", "2 batches".

@@ -352,6 +352,7 @@ func TestSeen(t *testing.T) {
 		}
 		return r
 	}
+	earlier := func(r *Report) *Report { r.IssuedMS, r.Nonce = seen.IssuedMS-1, "n-0"; return r }
 	later := func(r *Report) *Report { r.IssuedMS, r.Nonce = seen.IssuedMS+1, "n-2"; return r }
 	for _, tc := range []struct {
 		name string
@@ -364,19 +365,22 @@ func TestSeen(t *testing.T) {
 		{"a longer one", later(upTo(20)), false, "continues from the saved checkpoint at entry 10", false},
 		{"what came after", later(from(11, 20)), false, "continues from the saved checkpoint at entry 10", false},
 		{"it overlaps", later(from(9, 20)), false, "continues from the saved checkpoint at entry 10", false},
-		{"a gap", later(from(12, 20)), false, "fetch with --from-seq 11", true},
+		{"a gap", later(from(12, 20)), false, "entries 11 to 11, between it and these reports, are not included", false},
 		{"a deleted range", func() *Report {
 			r := later(from(12, 20))
 			r.Older = &Older{11, r.FirstPrev, "segments/checkout"}
 			return r
-		}(), false, "up to 11 were archived or deleted", true},
+		}(), false, "events up to entry 11: they are archived", false},
 		{"a gap that is accepted", later(from(12, 20)), true, "entries 11 to 11", false},
 		{"a cut tail", later(upTo(9)), false, "the log was truncated", true},
-		{"an older report", upTo(9), false, "a replay of an older report", true},
+		{"a cut tail at the same time", upTo(9), false, "the log was truncated", true},
+		{"an earlier report", earlier(upTo(9)), false, "that these reports are current: they were issued at", false},
+		{"an earlier report with more entries", earlier(upTo(11)), false, "the log was truncated", true},
+		{"an earlier report of another history", earlier(fork(1, 10)), false, "history was rewritten", true},
 		{"rewritten to the same length", later(fork(1, 10)), false, "history was rewritten", true},
 		{"rewritten and longer", later(fork(1, 20)), false, "history was rewritten", true},
 		{"rewritten, only what came after", later(fork(11, 20)), false, "history was rewritten", true},
-		{"rewritten, beyond a gap", later(fork(12, 20)), false, "is missing", true},
+		{"rewritten, beyond a gap", later(fork(12, 20)), false, "that the chain continues from the saved checkpoint of", false},
 	} {
 		got, err := Verify([]Page{sign(tc.r)}, Options{Key: public, Seen: &seen, AllowGap: tc.gap})
 		if tc.bad {
