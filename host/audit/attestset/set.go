@@ -1,6 +1,6 @@
-// Package attestset verifies the directory that dona attest fetch --all writes: a signed index,
-// and the reports of every chain in it. It passes the entries on one report at a time, so a chain
-// is never in memory. Package attestcmd calls it.
+// Package attestset fetches and verifies the records of a whole cluster for a period: a signed
+// index, the daily totals, and the minutes for which totals do not suffice. It handles one report
+// at a time, so a chain is never in memory. The CLI and the console call it.
 package attestset
 
 import (
@@ -18,11 +18,12 @@ import (
 	"github.com/dodona-project/dodona/sdk/attest"
 )
 
-// The files of a set. Each chain has a directory in ChainsDir, which can be verified on its own.
+// The files of a set.
 const (
 	IndexFile     = "index.json"
 	SignatureFile = "index.sig"
-	ChainsDir     = "chains"
+	ChainsDir     = "chains"  // CHAIN has all of the period, and can be verified on its own
+	MinutesDir    = "minutes" // CHAIN/SEQ has the period's part of one total, or of what follows the last
 )
 
 // Is reports whether dir has a set, or what is left of one, and not the reports of one chain.
@@ -32,20 +33,7 @@ func Is(dir string) bool {
 		return err == nil
 	}
 	report, _ := attest.PageName(1)
-	return !has(report) && slices.ContainsFunc([]string{IndexFile, SignatureFile, ChainsDir}, has)
-}
-
-// Range returns the period that a chain's first report must have been requested for.
-func Range(period attestindex.Asked, chain string) attestindex.Asked {
-	if chain == attest.HostChain {
-		period.ToUnix = 0 // the rules of the period follow from those of the index and the changes since
-	}
-	if period.FromUnix == 0 && period.ToUnix != 0 {
-		// A report does not show its from_seq, so an empty one could have skipped the period. A
-		// start time excludes from_seq.
-		period.FromUnix = 1
-	}
-	return period
+	return !has(report) && slices.ContainsFunc([]string{IndexFile, SignatureFile, ChainsDir, MinutesDir}, has)
 }
 
 // ParseIndex decodes an index whose chains are safe to use as file names. An error is an
@@ -54,6 +42,9 @@ func ParseIndex(text []byte) (*attestindex.Index, error) {
 	x, err := attestindex.Parse(text)
 	if err != nil {
 		return nil, &attest.Fault{Page: IndexFile, Cause: err.Error()}
+	}
+	if x.Totals != nil && x.Totals.Name != attest.TotalsChain {
+		return nil, &attest.Fault{Page: IndexFile, Cause: "the chain of totals must be named " + attest.TotalsChain}
 	}
 	for _, chain := range x.Chains {
 		if err := CheckChain(chain.Name); err != nil {
@@ -65,7 +56,7 @@ func ParseIndex(text []byte) (*attestindex.Index, error) {
 
 // CheckChain validates the name of a chain.
 func CheckChain(name string) error {
-	if name == attest.HostChain || name == attest.PoolChain {
+	if name == attest.HostChain || name == attest.PoolChain || name == attest.TotalsChain {
 		return nil
 	}
 	return limits.Service(name)
@@ -81,6 +72,13 @@ type Set struct {
 
 // Open reads the index. An error is an [attest.Fault], or the file system's.
 func Open(dir string) (*Set, error) {
+	if Unfinished(dir) {
+		return nil, &attest.Fault{Page: unfinishedFile, Cause: "the fetch did not finish; repeat the same dona attest fetch command"}
+	}
+	return readIndex(dir)
+}
+
+func readIndex(dir string) (*Set, error) {
 	text, textErr := readFile(dir, IndexFile)
 	signature, signatureErr := readFile(dir, SignatureFile)
 	if err := cmp.Or(textErr, signatureErr); err != nil {
@@ -122,15 +120,16 @@ func (s *Set) verifyIndex(key ed25519.PublicKey, nonce *string) error {
 }
 
 // checkListed rejects a directory that a reader could mistake for a verified part of the set.
-func (s *Set) checkListed() error {
-	found, err := os.ReadDir(filepath.Join(s.dir, ChainsDir))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	for _, entry := range found {
-		listed := slices.ContainsFunc(s.Index.Chains, func(c attestindex.Chain) bool { return c.Name == entry.Name() })
-		if entry.IsDir() && !listed {
-			return &attest.Fault{Page: ChainsDir + "/" + entry.Name(), Cause: "the signed index does not list this chain"}
+func (s *Set) checkListed(p *plan) error {
+	for _, folder := range []string{ChainsDir, MinutesDir} {
+		found, err := os.ReadDir(filepath.Join(s.dir, folder))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		for _, entry := range found {
+			if entry.IsDir() && p.byName[entry.Name()] == nil {
+				return &attest.Fault{Page: folder + "/" + entry.Name(), Cause: "the signed index does not list this chain"}
+			}
 		}
 	}
 	return nil

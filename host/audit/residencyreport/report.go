@@ -41,6 +41,9 @@ type Report struct {
 	NotProvable []string             `json:"not_provable"`
 	Chains      []Chain              `json:"chains"`
 
+	Notes         []string `json:"notes,omitempty"` // about the checkpoints; NotProvable has them too
+	CheckedTotals int      `json:"checked_totals"`  // that match their minutes, in a set from fetch --full
+
 	// Results has the checkpoint of each chain.
 	Results []*attest.Result `json:"-"`
 
@@ -103,11 +106,13 @@ func Build(ctx context.Context, set *attestset.Set, o attestset.Options, boundar
 		deleted[chain.Name] = chain.Deleted
 	}
 	for _, chain := range chains {
+		r.CheckedTotals += chain.CheckedTotals
 		r.Results = append(r.Results, chain.Result)
 		r.Chains = append(r.Chains, Chain{chain.Service, deleted[chain.Service], chain.Pages, chain.FirstSeq, chain.LastSeq, chain.Entries})
 	}
 	r.Verified = true
-	r.NotProvable = r.notProvable(chains, o.Nonce != nil)
+	r.Notes = attestset.Notes(chains)
+	r.NotProvable = append(r.notProvable(chains, o.Nonce != nil), r.Notes...)
 	return r, nil
 }
 

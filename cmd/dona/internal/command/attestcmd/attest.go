@@ -8,12 +8,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/host/audit/attestset"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/residency"
 	"github.com/dodona-project/dodona/sdk/attest"
 	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
@@ -31,7 +33,7 @@ func verifyCommand(a *cliapp.App) *cobra.Command {
 	var keyFile, nonce string
 	var memory memoryFlags
 	var allowGap bool
-	var residency residencyFlags
+	var flags residencyFlags
 	cmd := &cobra.Command{
 		Use:   "verify DIR --key PEM",
 		Short: "Verify fetched reports offline",
@@ -44,16 +46,19 @@ DIR/evidence must match the hashes in the entries. The output lists what cannot 
 
 The public key is attestation.pem, which the host writes to its data directory at first
 startup. The key is saved, so you need --key only once per trust domain. The latest
-verified entry of each chain is saved as its checkpoint.
+verified entry of each chain is saved as its checkpoint. An earlier report, or one that
+skips a period, verifies with a note.
 
 For a directory from dona attest fetch --all, the command also checks that every chain in
 the signed list is there for the whole period, and reports whether calls left their
-boundaries. --html writes that data residency report as one page for an auditor.
+boundaries. --html writes that data residency report as one page for an auditor. After
+fetch --all --full, the command also checks the daily totals against their minutes.
 
-If verification fails, the command reports the first invalid entry and exits with 5.`,
+The command exits with 5 if verification fails, or if a call left its boundary without an
+exception. With --boundary, it exits with 11 if calls may have left unseen.`,
 		Args: cliapp.Args("DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := residency.check(cmd, args[0]); err != nil {
+			if err := flags.check(cmd, args[0]); err != nil {
 				return err
 			}
 			savedNonce, err := attest.ReadNonce(os.DirFS(args[0]))
@@ -69,21 +74,17 @@ If verification fails, the command reports the first invalid entry and exits wit
 				return err
 			}
 			if attestset.Is(args[0]) {
-				return verifyAll(cmd.Context(), a, args[0], keyFile, attestset.Options{Nonce: o.Nonce, Memory: m, AllowGap: allowGap}, residency)
+				return verifyAll(cmd.Context(), a, args[0], keyFile, attestset.Options{Nonce: o.Nonce, Memory: m}, flags)
 			}
-			r, err := verifyDir(args[0], o, keyFile, m)
-			if err != nil {
-				return err
-			}
-			return a.PrintResult(verifiedJSON(r), a.Style().Attestation(r)...)
+			return verifyChain(a, args[0], o, keyFile, m)
 		},
 	}
 	fl := cmd.Flags()
 	fl.StringVar(&keyFile, "key", "", "PEM file with the signer's public key (default: the key saved for the trust domain)")
 	fl.StringVar(&nonce, "nonce", "", "expected nonce (default: the one that fetch wrote to DIR)")
-	fl.BoolVar(&allowGap, "allow-gap", false, "accept a gap between the reports and the saved checkpoint or the start of the chain")
+	fl.BoolVar(&allowGap, "allow-gap", false, "accept reports from --from-seq that follow no saved checkpoint")
 	memory.add(cmd)
-	residency.add(cmd)
+	flags.add(cmd)
 	return cmd
 }
 
@@ -127,6 +128,21 @@ func verifyFailure(dir string, err error) error {
 		return unverified(err)
 	}
 	return cliapp.Configf("cannot read DIR %s: %v; create it with dona attest fetch", limits.Quote(dir), err)
+}
+
+func verifyChain(a *cliapp.App, dir string, o attest.Options, keyFile string, m *attest.Memory) error {
+	var calls callCounts
+	o.OnReport = calls.addReport
+	r, err := verifyDir(dir, o, keyFile, m)
+	if err != nil {
+		return err
+	}
+	counts := calls.byResult()
+	lines := slices.Insert(a.Style().Attestation(r), 1, callLines(a.Style(), counts)...)
+	if err := a.PrintResult(verifiedJSON(r, counts), lines...); err != nil {
+		return err
+	}
+	return exitForCalls(counts)
 }
 
 // verifyDir verifies with the key in keyFile or the saved one, and saves the key and the
@@ -180,7 +196,7 @@ func withCheckpointHint(dir string, o attest.Options, err error) error {
 	if o.Seen == nil {
 		return err
 	}
-	o.Seen = nil
+	o.Seen, o.OnReport = nil, nil
 	if _, alone := attest.VerifyDir(os.DirFS(dir), o); alone != nil {
 		return err
 	}
@@ -188,7 +204,9 @@ func withCheckpointHint(dir string, o attest.Options, err error) error {
 }
 
 func validAlone(err error) error {
-	return fmt.Errorf("%w; the reports are valid on their own: if they come from a different or reinitialized host with the same names, use a separate checkpoint file with --memory FILE", err)
+	return fmt.Errorf("%w; the reports are valid on their own: if the store was restored, it has lost entries that you verified, "+
+		"so keep the checkpoint file and your earlier reports as evidence, and tell your auditor; "+
+		"to verify the new history, or another cluster with the same names, use a separate checkpoint file with --memory FILE", err)
 }
 
 func readKey(file string) (ed25519.PublicKey, error) {
@@ -204,7 +222,7 @@ func readKey(file string) (ed25519.PublicKey, error) {
 }
 
 // verifiedJSON returns the JSON output of dona attest verify.
-func verifiedJSON(r *attest.Result) any {
+func verifiedJSON(r *attest.Result, calls map[residency.Result]uint64) any {
 	type decisions struct {
 		Decision       string `json:"decision"`
 		Region         string `json:"region"`
@@ -235,7 +253,9 @@ func verifiedJSON(r *attest.Result) any {
 
 		Evidence        uint64 `json:"evidence,omitempty"`
 		MissingEvidence uint64 `json:"missing_evidence,omitempty"`
-	}{true, r.TrustDomain, r.Service, r.IssuedMS, r.KeyID, r.Pages, r.FirstSeq, r.LastSeq, r.Entries, r.Gaps, r.Head, r.Older, list, r.Checked, r.NotProvable, r.Evidence, r.MissingEvidence}
+
+		Calls map[residency.Result]uint64 `json:"calls"`
+	}{true, r.TrustDomain, r.Service, r.IssuedMS, r.KeyID, r.Pages, r.FirstSeq, r.LastSeq, r.Entries, r.Gaps, r.Head, r.Older, list, r.Checked, r.NotProvable, r.Evidence, r.MissingEvidence, calls}
 }
 
 func segmentsCommand(a *cliapp.App) *cobra.Command {

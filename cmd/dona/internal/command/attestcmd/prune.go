@@ -44,7 +44,7 @@ entries, on every host. The deletion is recorded in the @host chain.`,
 	}
 	fl := cmd.Flags()
 	fl.DurationVar(&age, "older-than", 0, "minimum age, such as 720h; 0s selects all entries")
-	fl.StringVar(&request.Service, "service", "", "a service, @host or @pool (default: all chains)")
+	fl.StringVar(&request.Service, "service", "", "a service, @host, @pool or @totals (default: all chains)")
 	fl.BoolVar(&request.Delete, "delete", false, "permanently delete the entries from the archive")
 	return cmd
 }

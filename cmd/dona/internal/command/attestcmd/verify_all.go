@@ -143,8 +143,14 @@ func summaryLines(s render.Style, r *residencyreport.Report) []string {
 	lines := []string{
 		fmt.Sprintf("%s: all chains of %s (chains: %d, entries: %d)", s.Good("verified"), render.Clean(r.TrustDomain), len(r.Chains), entries),
 		fmt.Sprintf("period: %s to %s", residencyreport.Time(r.FromMS), residencyreport.Time(r.ToMS)),
-		"", paint(render.Clean(r.Conclusion)),
 	}
+	if r.CheckedTotals > 0 {
+		lines = append(lines, fmt.Sprintf("daily totals that match their minutes: %d", r.CheckedTotals))
+	}
+	for _, note := range r.Notes {
+		lines = append(lines, s.Warn("note: ")+note)
+	}
+	lines = append(lines, "", paint(render.Clean(r.Conclusion)))
 	section := func(title string, rows []string) {
 		if len(rows) == 0 {
 			return

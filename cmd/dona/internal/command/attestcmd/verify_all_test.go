@@ -25,10 +25,14 @@ func TestSetIncludesDeletedServices(t *testing.T) {
 	if r.Totals.Crossing != 3 || !strings.Contains(page, "<dt>Deleted services</dt><dd>nonce</dd>") {
 		t.Errorf("totals %+v, chains %+v", r.Totals, r.Chains)
 	}
-	c.verify(dir).expect(t, 0, "3 calls from front in eu-west to nonce in us-east: left without an exception")
+	c.verify(dir).expect(t, 5, "3 calls from front in eu-west to nonce in us-east: left without an exception")
 	c.verify(dir, "--boundary", "eu").expect(t, 5, "dona: calls that left boundary eu without an exception: 3\n")
 	for _, chain := range r.Chains {
-		c.verify(filepath.Join(dir, "chains", chain.Name)).expect(t, 0, "verified: entries 1 to")
+		code := 0
+		if chain.Name == "nonce" {
+			code = 5
+		}
+		c.verify(filepath.Join(dir, "chains", chain.Name)).expect(t, code, "verified: entries 1 to")
 	}
 }
 
@@ -40,7 +44,7 @@ func (c *cluster) replace(dir string, page int, q audit.Question) {
 	signed, err := c.attester.Attest(c.t.Context(), operator, q)
 	c.check(err)
 	report, signature := attest.PageName(page)
-	c.check(writeFiles(filepath.Join(dir, "chains", q.Chain), map[string][]byte{report: signed.Report, signature: signed.Signature}))
+	c.writeFiles(filepath.Join(dir, "chains", q.Chain), map[string][]byte{report: signed.Report, signature: signed.Signature})
 }
 
 // replaceIndex puts a newer index with the same nonce into a set.
@@ -49,7 +53,13 @@ func (c *cluster) replaceIndex(dir string) {
 	c.check(err)
 	reply, err := c.GetAttestationIndex(c.t.Context(), &donav1.AttestationIndexRequest{Nonce: *nonce})
 	c.check(err)
-	c.check(writeFiles(dir, map[string][]byte{attestset.IndexFile: reply.IndexJson, attestset.SignatureFile: reply.Signature}))
+	c.writeFiles(dir, map[string][]byte{attestset.IndexFile: reply.IndexJson, attestset.SignatureFile: reply.Signature})
+}
+
+func (c *cluster) writeFiles(dir string, files map[string][]byte) {
+	for name, data := range files {
+		c.check(os.WriteFile(filepath.Join(dir, name), data, 0o600))
+	}
 }
 
 func (c *cluster) edit(file, old, replacement string) {
@@ -111,7 +121,9 @@ func TestIncompleteSetFails(t *testing.T) {
 			c := newShop(t)
 			c.calls("pay", leavesEU, 18)
 			dir := c.fetch(tc.flags...)
-			c.verify(dir).expect(t, 0, "verified: all chains")
+			if got := c.verify(dir); !strings.HasPrefix(got.stdout, "verified: all chains") {
+				t.Fatalf("before the change: %+v", got)
+			}
 			tc.change(c, dir, filepath.Join(dir, "chains", "pay"))
 			c.verify(dir, "--allow-gap", "--html", c.path("page.html")).expect(t, 5, tc.want)
 			if _, err := os.Stat(c.path("page.html")); err == nil {
@@ -161,7 +173,7 @@ func TestSetKeepsCheckpoints(t *testing.T) {
 	if strings.Contains(got.stdout, noCheckpoint) {
 		t.Errorf("the checkpoints were not used: %s", got.stdout)
 	}
-	verify(first).expect(t, 5, "the reports are valid on their own")
+	verify(first).expect(t, 0, "These records were issued at 2026-06-20T00:00:00Z, and you have verified later ones from 2026-06-21T00:00:00Z")
 }
 
 func TestEntriesAfterTheIndexAreNotCounted(t *testing.T) {
