@@ -34,8 +34,12 @@ func (p *Plane) addViews(tx store.ReadTx, s *Snapshot) error {
 		return err
 	}
 	policy, err := p.Policy(tx, s.Config.Service)
-	if err != nil || policy.CrossBoundary {
+	if err != nil {
 		return err
+	}
+	if policy.CrossBoundary {
+		s.Config.Boundaries = &donav1.Boundaries{Exempt: true}
+		return nil
 	}
 	views := make(map[string]*Snapshot, len(boundaries)+1)
 	views[regions.UnplacedView] = s.unplaced()

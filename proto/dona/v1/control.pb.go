@@ -665,7 +665,8 @@ const (
 	// It has shut down, and has no call open. This final batch has no items, so a replay is harmless.
 	CallAccount_STATE_SHUT_DOWN CallAccount_State = 1
 	// A successor found its files unlocked, and has sent the batches in them. It stopped without a
-	// final report, before stopped_before_unix_ms.
+	// final report, before stopped_before_unix_ms. calls and through_unix_ms are then lower bounds, and
+	// its last rules are unknown. The sequence is 2^62, because the last one is unknown too.
 	CallAccount_STATE_FOUND_STOPPED CallAccount_State = 2
 )
 
@@ -2341,7 +2342,7 @@ type ConfigSnapshot struct {
 	// current value; absent = no calls are sampled or inspected. GetStatus omits it.
 	RouteWatch *RouteWatch `protobuf:"bytes,20,opt,name=route_watch,json=routeWatch,proto3" json:"route_watch,omitempty"`
 	// Outside checksum format 1, and safe to ignore. Only full frames have it, and the host sends
-	// one when it changes. Absent = there is no boundary, or the service is exempt.
+	// one when it changes. Absent = there is no boundary, or the service does not exist.
 	Boundaries *Boundaries `protobuf:"bytes,21,opt,name=boundaries,proto3" json:"boundaries,omitempty"`
 	// The region in which the host has placed this caller, for Plan.region_plans. Outside checksum
 	// format 1, and safe to ignore. In a frame of any form it replaces the client's current value;
@@ -2547,6 +2548,7 @@ type Boundaries struct {
 	// these point into two boundaries. The snapshot has flags, but no endpoint and no last resort.
 	// caller is then "@unplaced", a boundary that no region can be in.
 	Unplaced      bool `protobuf:"varint,3,opt,name=unplaced,proto3" json:"unplaced,omitempty"`
+	Exempt        bool `protobuf:"varint,4,opt,name=exempt,proto3" json:"exempt,omitempty"` // calls to this service may leave their boundary; the other fields are then empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2598,6 +2600,13 @@ func (x *Boundaries) GetByRegion() map[string]string {
 func (x *Boundaries) GetUnplaced() bool {
 	if x != nil {
 		return x.Unplaced
+	}
+	return false
+}
+
+func (x *Boundaries) GetExempt() bool {
+	if x != nil {
+		return x.Exempt
 	}
 	return false
 }
@@ -4158,9 +4167,12 @@ type CallAccount struct {
 	StoppedBeforeUnixMs   int64             `protobuf:"varint,8,opt,name=stopped_before_unix_ms,json=stoppedBeforeUnixMs,proto3" json:"stopped_before_unix_ms,omitempty"`
 	// As in WatchConfigRequest. A caller that does not know it when it begins to watch, such as a
 	// server that registers later, sends it only here.
-	ListenerId    string `protobuf:"bytes,9,opt,name=listener_id,json=listenerId,proto3" json:"listener_id,omitempty"`
-	Machine       string `protobuf:"bytes,10,opt,name=machine,proto3" json:"machine,omitempty"` // its host name, for people; at most 128 bytes
-	Pod           string `protobuf:"bytes,11,opt,name=pod,proto3" json:"pod,omitempty"`         // NAMESPACE/NAME, if it runs in Kubernetes
+	ListenerId string `protobuf:"bytes,9,opt,name=listener_id,json=listenerId,proto3" json:"listener_id,omitempty"`
+	Machine    string `protobuf:"bytes,10,opt,name=machine,proto3" json:"machine,omitempty"` // its host name, for people; at most 128 bytes
+	Pod        string `protobuf:"bytes,11,opt,name=pod,proto3" json:"pod,omitempty"`         // NAMESPACE/NAME, if it runs in Kubernetes
+	// Another caller sends this batch from the files of one that has ended. The connection says nothing
+	// about where the calls came from, or that their caller is running.
+	Relayed       bool `protobuf:"varint,12,opt,name=relayed,proto3" json:"relayed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4270,6 +4282,13 @@ func (x *CallAccount) GetPod() string {
 		return x.Pod
 	}
 	return ""
+}
+
+func (x *CallAccount) GetRelayed() bool {
+	if x != nil {
+		return x.Relayed
+	}
+	return false
 }
 
 // Tells callers which routes look worse on a new version.
@@ -5088,10 +5107,15 @@ type OpenCalls struct {
 	Streaming       bool                   `protobuf:"varint,4,opt,name=streaming,proto3" json:"streaming,omitempty"`                                    // established streams, as opposed to calls waiting for the endpoint
 	WaitingMs       uint64                 `protobuf:"varint,5,opt,name=waiting_ms,json=waitingMs,proto3" json:"waiting_ms,omitempty"`                   // how long they have been waiting; 0 for streams
 	OutsideBoundary bool                   `protobuf:"varint,6,opt,name=outside_boundary,json=outsideBoundary,proto3" json:"outside_boundary,omitempty"` // streams that the caller's boundary no longer allows, and that it cannot close
-	// Set while the snapshot has boundaries. Calls to different endpoints are then separate items.
+	// Set while the snapshot has boundaries or is stale. Calls to different endpoints are then separate
+	// items. Those that rollouts must ignore, such as previews and uploads, are streams without a variant.
 	EndpointId    string `protobuf:"bytes,7,opt,name=endpoint_id,json=endpointId,proto3" json:"endpoint_id,omitempty"`
 	ConfigVersion uint64 `protobuf:"varint,8,opt,name=config_version,json=configVersion,proto3" json:"config_version,omitempty"` // of a snapshot that had the endpoint
 	CallerService string `protobuf:"bytes,9,opt,name=caller_service,json=callerService,proto3" json:"caller_service,omitempty"`
+	OpenedUnixMs  int64  `protobuf:"varint,10,opt,name=opened_unix_ms,json=openedUnixMs,proto3" json:"opened_unix_ms,omitempty"` // when the oldest of them began, by the caller's clock
+	// When the last of them ended; 0 = they are open. Calls that have ended are listed once, without
+	// a variant, if no host was accepting reports at the time.
+	ClosedUnixMs  int64 `protobuf:"varint,11,opt,name=closed_unix_ms,json=closedUnixMs,proto3" json:"closed_unix_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5187,6 +5211,20 @@ func (x *OpenCalls) GetCallerService() string {
 		return x.CallerService
 	}
 	return ""
+}
+
+func (x *OpenCalls) GetOpenedUnixMs() int64 {
+	if x != nil {
+		return x.OpenedUnixMs
+	}
+	return 0
+}
+
+func (x *OpenCalls) GetClosedUnixMs() int64 {
+	if x != nil {
+		return x.ClosedUnixMs
+	}
+	return 0
 }
 
 type CallOutcome struct {
@@ -11738,12 +11776,13 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0fSECTION_WEIGHTS\x10\x01\x12\x15\n" +
 	"\x11SECTION_RESIDENCY\x10\x02\x12\x10\n" +
 	"\fSECTION_PLAN\x10\x03\x12 \n" +
-	"\x1cSECTION_QUARANTINED_VARIANTS\x10\x04\"\xbd\x01\n" +
+	"\x1cSECTION_QUARANTINED_VARIANTS\x10\x04\"\xd5\x01\n" +
 	"\n" +
 	"Boundaries\x12\x16\n" +
 	"\x06caller\x18\x01 \x01(\tR\x06caller\x12>\n" +
 	"\tby_region\x18\x02 \x03(\v2!.dona.v1.Boundaries.ByRegionEntryR\bbyRegion\x12\x1a\n" +
-	"\bunplaced\x18\x03 \x01(\bR\bunplaced\x1a;\n" +
+	"\bunplaced\x18\x03 \x01(\bR\bunplaced\x12\x16\n" +
+	"\x06exempt\x18\x04 \x01(\bR\x06exempt\x1a;\n" +
 	"\rByRegionEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"H\n" +
@@ -11931,7 +11970,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\rcaller_region\x18\x10 \x01(\tH\x00R\fcallerRegion\x88\x01\x01\x12\x18\n" +
 	"\adropped\x18\x11 \x01(\x04R\adropped\x12.\n" +
 	"\aaccount\x18\x12 \x01(\v2\x14.dona.v1.CallAccountR\aaccountB\x10\n" +
-	"\x0e_caller_region\"\xfe\x03\n" +
+	"\x0e_caller_region\"\x98\x04\n" +
 	"\vCallAccount\x12\x14\n" +
 	"\x05calls\x18\x01 \x01(\x04R\x05calls\x12&\n" +
 	"\x0fstarted_unix_ms\x18\x02 \x01(\x03R\rstartedUnixMs\x12&\n" +
@@ -11945,7 +11984,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"listenerId\x12\x18\n" +
 	"\amachine\x18\n" +
 	" \x01(\tR\amachine\x12\x10\n" +
-	"\x03pod\x18\v \x01(\tR\x03pod\"L\n" +
+	"\x03pod\x18\v \x01(\tR\x03pod\x12\x18\n" +
+	"\arelayed\x18\f \x01(\bR\arelayed\"L\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fSTATE_SHUT_DOWN\x10\x01\x12\x17\n" +
@@ -12021,7 +12061,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04flag\x18\x02 \x01(\tR\x04flag\x12\x1f\n" +
 	"\vtype_errors\x18\x03 \x01(\rR\n" +
-	"typeErrors\"\xac\x02\n" +
+	"typeErrors\"\xf8\x02\n" +
 	"\tOpenCalls\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12\x14\n" +
@@ -12033,7 +12073,10 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vendpoint_id\x18\a \x01(\tR\n" +
 	"endpointId\x12%\n" +
 	"\x0econfig_version\x18\b \x01(\x04R\rconfigVersion\x12%\n" +
-	"\x0ecaller_service\x18\t \x01(\tR\rcallerService\"\x97\x04\n" +
+	"\x0ecaller_service\x18\t \x01(\tR\rcallerService\x12$\n" +
+	"\x0eopened_unix_ms\x18\n" +
+	" \x01(\x03R\fopenedUnixMs\x12$\n" +
+	"\x0eclosed_unix_ms\x18\v \x01(\x03R\fclosedUnixMs\"\x97\x04\n" +
 	"\vCallOutcome\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12\x1f\n" +

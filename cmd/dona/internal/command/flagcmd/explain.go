@@ -169,7 +169,7 @@ func explain(a *cliapp.App, c *cliapp.Conn, service, flag, zone string, request 
 			return err
 		}
 	}
-	assumed := forCaller == nil && reply.GetConfig().GetBoundaries() != nil
+	assumed := forCaller == nil && len(reply.GetConfig().GetBoundaries().GetByRegion()) > 0
 	if assumed && !trace.FlagsOnly {
 		trace.Stages = slices.Insert(trace.Stages, 0, assumedBoundaryStage)
 	}
