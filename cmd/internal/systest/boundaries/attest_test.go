@@ -14,19 +14,29 @@ import (
 	"github.com/dodona-project/dodona/internal/systest"
 )
 
-const exitUnverified = 5
+const (
+	exitUnverified  = 5
+	exitMayHaveLeft = 11
+)
 
 // An attestation is the result of dona attest verify for the boundary eu.
 type attestation struct {
 	Verdict    string
 	Conclusion string
-	Totals     struct{ Recorded, Inside int }
+	Complete   bool
+	Totals     struct{ Recorded, Inside, Crossing, Exception, Open int }
 	Flows      []flow
-	Gaps       []struct{ Reason residency.Reason }
+	Gaps       []gap
 
 	exitCode int
 	text     string // the JSON output
 	page     string // the HTML, without character references
+}
+
+type gap struct {
+	Reason residency.Reason
+	Caller string
+	Open   bool
 }
 
 type flow struct {
@@ -53,15 +63,22 @@ func (a *attestation) count(match func(flow) bool) (n int) {
 }
 
 func (a *attestation) hasGap(reason residency.Reason) bool {
-	return slices.ContainsFunc(a.Gaps, func(g struct{ Reason residency.Reason }) bool { return g.Reason == reason })
+	return slices.ContainsFunc(a.Gaps, func(g gap) bool { return g.Reason == reason })
 }
 
-// attest fetches and verifies everything, as an auditor does.
-func (s *shop) attest() *attestation {
+func (a *attestation) hasGapOf(caller string) bool {
+	return slices.ContainsFunc(a.Gaps, func(g gap) bool { return g.Caller == caller })
+}
+
+// verifyCommand is followed by a directory.
+const verifyCommand = "dona attest verify --key a/data/attestation.pem "
+
+// attest fetches and verifies everything, as an auditor does. The flags select a period.
+func (s *shop) attest(flags ...string) *attestation {
 	s.Helper()
 	s.Must(os.RemoveAll(s.Path("audit")))
-	s.dona("attest fetch --all --out", s.Path("audit"))
-	verify := s.Command("dona attest verify audit --key a/data/attestation.pem --no-memory --boundary eu --html page.html --json 2>logs/verify.log")
+	s.dona("attest fetch --all --out "+s.Path("audit"), flags...)
+	verify := s.Command(verifyCommand + "audit --no-memory --boundary eu --html page.html --json 2>logs/verify.log")
 	out, _ := verify.Output() // the callers check the exit code
 	a := &attestation{exitCode: verify.ProcessState.ExitCode(), text: string(out), page: html.UnescapeString(s.Read("page.html"))}
 	if err := json.Unmarshal(out, a); err != nil || a.Verdict == "" {
@@ -136,7 +153,12 @@ func (s *shop) finish() {
 	s.Helper()
 	s.pauseOrders()
 	s.expectNothingLeft(0)
-	a := s.awaitTotals()
+	a := s.awaitAttestation(func(a *attestation) error {
+		if a.exitCode == exitMayHaveLeft { // a caller that was cut off may still have to report
+			return fmt.Errorf("calls may have left:\n%s", a.text)
+		}
+		return compare(s.log.all(), a.Flows)
+	})
 	outside := a.count(func(f flow) bool { return inEU(f.CallerRegion) && f.Result != residency.Inside })
 	if a.exitCode != 0 || outside > 0 {
 		s.Errorf("no call left, but the verifier exited with %d, and has %d calls that are not inside:\n%s", a.exitCode, outside, a.text)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/netip"
 	"strings"
 	"sync"
 	"time"
@@ -24,6 +25,7 @@ const (
 // An edge is dona proxy in one region, with that region's customers.
 type edge struct {
 	*systest.Process
+	name            string
 	region, address string
 	link            *systest.Link
 	transport       *http.Transport
@@ -42,19 +44,66 @@ func (s *shop) startEdge(region string) {
 }
 
 func (s *shop) startEdgeWith(region string, link *systest.Link, cacheDir string) {
-	e := &edge{region: region, address: network(region) + ".1.1:" + s.Port(), link: link, transport: &http.Transport{}}
-	s.edges[region] = e
-	e.Process = s.Launch("edge-"+region, s.Program("dona"), "proxy", "--host", e.link.Hosts(), "--identity", s.identity(edgeService),
-		"--listen", e.address, "--service", chain[0], "--region", region, "--unit-header", "Customer", "--cache-dir", cacheDir)
+	s.edges[region] = s.launchEdge(edgeService, region, link, "--service", chain[0], "--unit-header", "Customer", "--cache-dir", cacheDir)
+}
+
+func (s *shop) launchEdge(name, region string, link *systest.Link, flags ...string) *edge {
+	e := &edge{name: name, region: region, address: network(region) + ".1.1:" + s.Port(), link: link, transport: &http.Transport{}}
+	args := []string{"proxy", "--host", link.Hosts(), "--identity", s.identity(name), "--listen", e.address, "--region", region}
+	e.Process = s.Launch(name+"-"+region, s.Program("dona"), append(args, flags...)...)
 	s.Cleanup(e.pause)
 	systest.Eventually(s, func() error { return dialOnce(e.address) })
+	return e
+}
+
+// startProxy starts a proxy in eu-west, whose address confirms that region. It has default settings,
+// and has served one order. Its name is also the service of its identity.
+func (s *shop) startProxy(name, service string, flags ...string) *edge {
+	s.Helper()
+	link := s.cluster.Link()
+	for _, relay := range link.GRPC {
+		relay.DialFrom(netip.MustParseAddr(network(euWest) + ".1.1"))
+	}
+	e := s.launchEdge(name, euWest, link, append(flags, "--service", service)...)
+	s.awaitOrder(e)
+	return e
+}
+
+// startAgain starts a proxy that has stopped, on the same address.
+func (s *shop) startAgain(e *edge) {
+	s.Helper()
+	e.transport.CloseIdleConnections()
+	s.Must(e.Start())
+	s.awaitOrder(e)
+}
+
+func (s *shop) awaitOrder(e *edge) {
+	s.Helper()
+	systest.Eventually(s, func() error { return e.order(0, "") })
+}
+
+// sendOrders sends orders that must succeed, and returns how many calls left the EU.
+func (s *shop) sendOrders(e *edge, count int) (left int) {
+	s.Helper()
+	from := s.log.length()
+	for n := range count {
+		s.Must(e.order(n, ""))
+	}
+	return len(s.log.since(from, logLine.leftTheEU))
+}
+
+// dropPackets cuts a proxy off as a firewall does: neither side sees its connection end.
+func (e *edge) dropPackets(drop bool) {
+	for _, relay := range e.link.GRPC {
+		relay.Impair(systest.Impairment{Drop: drop}, systest.Impairment{Drop: drop})
+	}
 }
 
 // order sends the nth order. Every second one is a read, which the proxy may repeat or copy.
 func (e *edge) order(n int, previewToken string) error {
 	method, url := []string{http.MethodPost, http.MethodGet}[n%2], "http://"+e.address+"/order"
 	header := http.Header{
-		originHeader: {e.region}, callerHeader: {edgeService}, callerRegionHeader: {e.region},
+		originHeader: {e.region}, callerHeader: {e.name}, callerRegionHeader: {e.region},
 		"Customer": {fmt.Sprint(e.region, n/2%customers)},
 	}
 	if previewToken != "" {

@@ -14,6 +14,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"golang.org/x/net/websocket"
+
 	"github.com/dodona-project/dodona/internal/systest"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
@@ -168,6 +170,10 @@ func (i *instance) stop() {
 }
 
 func (i *instance) serve(w http.ResponseWriter, r *http.Request, next http.RoundTripper) {
+	if r.URL.Path == echoPath {
+		websocket.Handler(i.echo).ServeHTTP(w, r)
+		return
+	}
 	origin := r.Header.Get(originHeader)
 	if origin == "" { // a host's rehearsal
 		_, _ = io.WriteString(w, "ok")
@@ -188,6 +194,16 @@ func (i *instance) serve(w http.ResponseWriter, r *http.Request, next http.Round
 		return
 	}
 	_, _ = io.WriteString(w, "ok")
+}
+
+const echoPath = "/echo"
+
+// echo returns each message of a WebSocket with the instance's region.
+func (i *instance) echo(socket *websocket.Conn) {
+	var message string
+	for websocket.Message.Receive(socket, &message) == nil {
+		_ = websocket.Message.Send(socket, i.region) // the next Receive fails too
+	}
 }
 
 // call sends an order to the next service.

@@ -48,6 +48,9 @@ func (s *shop) expectUnproven(left int, unproven func(flow) bool, text string) {
 		s.Errorf("only %d calls stayed, so the verifier claims too much:\n%s", stayed, a.text)
 	}
 	s.expectText(a.page, text)
+	if a.exitCode != 0 {
+		s.Errorf("regions that are only declared are no reason to fail, but the verifier exited with %d:\n%s", a.exitCode, a.text)
+	}
 }
 
 func TestInstanceDeclaresAnotherRegion(t *testing.T) {
@@ -129,9 +132,10 @@ func TestCallerMissesTheBoundary(t *testing.T) {
 	if left == 0 || a.count(withResult(residency.Crossing)) != left {
 		t.Errorf("%d calls left the EU, and must be attested as crossings:\n%s", left, a.text)
 	}
-	if a.exitCode != exitUnverified || !a.hasGap(residency.Outdated) {
-		t.Errorf("the verifier must report an outdated caller and exit with %d, but exited with %d:\n%s", exitUnverified, a.exitCode, a.text)
+	if a.exitCode != exitUnverified {
+		t.Errorf("the verifier must exit with %d, but exited with %d:\n%s", exitUnverified, a.exitCode, a.text)
 	}
+	systest.Until(t, "complete totals, because the caller has reported every call", func() bool { return s.attest().Complete })
 }
 
 // awaitDeliveryTime waits until a call by the earlier rules no longer counts as a transition.

@@ -2,7 +2,11 @@
 
 package boundaries
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/dodona-project/dodona/internal/systest"
+)
 
 func TestOrdersStayInsideTheirBoundary(t *testing.T) {
 	s := newShop(t)
@@ -29,9 +33,11 @@ func TestOrdersStayInsideTheirBoundary(t *testing.T) {
 	s.expectNoFailures()
 	s.expectNothingLeft(bounded)
 	s.pauseOrders()
-	a := s.awaitTotals()
-	if a.exitCode != 0 || a.Totals.Recorded != s.log.length() {
-		t.Errorf("%d calls are logged; the verifier exited with %d:\n%s", s.log.length(), a.exitCode, a.text)
+	systest.Eventually(t, func() error { return compare(s.log.all(), s.attest("--from", "1").Flows) })
+	sinceBoundary := s.log.all()[bounded:] // the default period
+	a := s.awaitAttestation(func(a *attestation) error { return compare(sinceBoundary, a.Flows) })
+	if a.exitCode != 0 || a.Totals.Recorded != len(sinceBoundary) {
+		t.Errorf("%d calls are logged; the verifier exited with %d:\n%s", len(sinceBoundary), a.exitCode, a.text)
 	}
 	s.expectText(a.page, a.Conclusion)
 }

@@ -1,0 +1,115 @@
+//go:build linux
+
+package boundaries
+
+import (
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// sendAbroad sends 200 orders, of which some must leave the EU.
+func (s *shop) sendAbroad(e *edge) {
+	s.Helper()
+	if s.sendOrders(e, 200) == 0 {
+		s.Fatal("no call left the EU, so the proxy does not route by earlier rules")
+	}
+}
+
+// expectNamed checks which callers a command has listed as lacking its rule.
+func (s *shop) expectNamed(output, connected string, cutOff ...string) {
+	s.Helper()
+	s.expectText(output, cutOff...)
+	if strings.Contains(output, connected) {
+		s.Errorf("%s has received the rule, but is listed:\n%s", connected, output)
+	}
+}
+
+// Of the two proxies that miss the boundary, kiosk returns and booth never does.
+func TestCallersThatAreCutOffBeforeTheBoundary(t *testing.T) {
+	s := newCluster(t).servePay()
+	s.dona("region set eu-west --network 127.1.0.0/16")
+	s.dona("region set us-east --network 127.3.0.0/16")
+	connected, kiosk, booth := s.startProxy("counter", "pay"), s.startProxy("kiosk", "pay"), s.startProxy("booth", "pay")
+	s.awaitWatchers()
+	kiosk.dropPackets(true)
+	booth.dropPackets(true)
+
+	s.stage("the boundary")
+	s.expectNamed(s.Sh("dona region set eu-west --boundary eu"), "counter", "kiosk", "booth")
+	s.awaitDeliveryTime()
+	first := s.beginPeriodWithout("kiosk", "booth")
+	s.sendOrders(connected, 200)
+	s.sendAbroad(booth)
+	first.end()
+	first.await(exitsWith(exitMayHaveLeft), blames("booth"))
+	s.awaitAlarm("kiosk")
+	s.awaitAlarm("booth")
+
+	s.stage("a period long after the hosts have noticed")
+	second := s.beginPeriodWithout("kiosk", "booth")
+	s.sendOrders(connected, 200)
+	s.sendAbroad(kiosk)
+	second.end()
+	second.await(exitsWith(exitMayHaveLeft), blames("kiosk"), blames("booth"))
+	s.MustPrint(0, "kiosk", verifyCommand+"audit --no-memory") // only --boundary makes it fail
+
+	s.stage("kiosk returns")
+	kiosk.dropPackets(false)
+	second.awaitCrossings()
+	s.MustPrint(exitUnverified, "without an exception", verifyCommand+"audit --no-memory")
+	s.dona("attest fetch pay --out", s.Path("pay"))
+	s.MustPrint(exitUnverified, "without an exception", verifyCommand+"pay --no-memory")
+
+	s.stage("the hosts restart")
+	s.awaitAlarm(`"crossing"`)
+	for _, host := range s.cluster.Hosts {
+		host.StopWith(syscall.SIGTERM)
+	}
+	for _, host := range s.cluster.Hosts {
+		host.Serve()
+	}
+	s.awaitAlarm(`"crossing"`)
+	s.awaitAlarm("booth")
+
+	s.stage("booth is still missing")
+	booth.Kill()
+	third := s.beginPeriodWithout("booth")
+	s.sendOrders(kiosk, 100)
+	third.await(exitsWith(exitMayHaveLeft), blames("booth"), third.hasEveryCall)
+
+	s.stage("an admin forgets it")
+	s.expectText(s.Sh("dona caller forget --all --reason scrapped"), "booth")
+	s.awaitNoAlarm("booth")
+	last := s.beginPeriod()
+	s.sendOrders(kiosk, 100)
+	last.awaitContained()
+	first.await(exitsWith(exitMayHaveLeft), blames("booth"))
+	s.MustPrint(0, "scrapped", "dona attest fetch @host --out host >/dev/null; grep -h caller.forget host/*.json")
+}
+
+func TestARegionMissesTheEndOfAnException(t *testing.T) {
+	s := newCluster(t).servePay()
+	s.defineRegions()
+	s.dona("policy set pay --cross-boundary")
+	connected, orders := s.startProxy("counter", "pay"), s.deploy("orders", "v1", euCentral)[0]
+	s.awaitWatchers()
+	s.disconnect(euCentral)
+
+	s.stage("the exception is revoked")
+	s.expectNamed(s.Sh("dona policy set pay --cross-boundary=false"), "counter", "orders")
+	s.awaitAlarm("orders")
+	s.UntilPrinted("orders", "dona status pay")
+	s.awaitDeliveryTime()
+	p := s.beginPeriodWithout("orders")
+	s.sendOrders(connected, 100)
+	if s.placeOrders(orders) == 0 {
+		t.Fatal("no call left the EU, so the caller does not route by the exception")
+	}
+	p.await(exitsWith(exitMayHaveLeft), blames("orders"))
+
+	s.stage("the region returns")
+	s.reconnect(euCentral)
+	p.awaitCrossings()
+	p.await(isComplete)
+}
