@@ -38,7 +38,13 @@ type Relay struct {
 // Relay starts a relay to target, which runs until the test ends.
 func (s *System) Relay(target string) *Relay {
 	s.t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	return s.RelayOn("127.0.0.1", target)
+}
+
+// RelayOn is Relay on another loopback address. It requires Linux.
+func (s *System) RelayOn(ip, target string) *Relay {
+	s.t.Helper()
+	listener, err := net.Listen("tcp", net.JoinHostPort(ip, "0"))
 	Must(s.t, err)
 	r := &Relay{Address: listener.Addr().String(), target: target, changed: make(chan struct{})}
 	r.epoch, r.endEpoch = context.WithCancel(context.Background())

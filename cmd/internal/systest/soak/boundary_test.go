@@ -3,6 +3,7 @@
 package soak
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"net"
@@ -19,9 +20,18 @@ import (
 // hasBoundary selects the seeds whose callers are inside a boundary: every other block of 100,000.
 func (s scenario) hasBoundary() bool { return s.seed/100_000%2 == 1 }
 
+// The addresses of everything in eu, and of the instance in us.
+const (
+	localIP   = "127.0.0.1"
+	foreignIP = "127.0.0.2"
+)
+
 // regionCommands are forced, because a fault may have left a service without an endpoint in eu.
 // The boundary comes last, or the instance in us would be unplaced meanwhile.
-var regionCommands = []string{"region set us --force", "region set eu --boundary europe --force"}
+var regionCommands = []string{
+	"region set us --network " + foreignIP + "/32 --force",
+	"region set eu --network " + localIP + "/32 --boundary europe --force",
+}
 
 // localRegion is the region that the callers and the site declare.
 func (d *deployment) localRegion() string {
@@ -54,7 +64,9 @@ func logAccess(dir string, a access) {
 // boundary compares what the applications received with the boundary and with the audit log.
 type boundary struct {
 	d        *deployment
+	auditor  *auditor
 	received chan map[access]int // at the end of the log
+	calls    []servedCall        // may be read after that
 }
 
 // endOfLog follows the last request.
@@ -63,7 +75,7 @@ var endOfLog = access{instance: "end"}
 func newBoundary(d *deployment) *boundary {
 	socket, err := net.ListenPacket("unixgram", d.Path(accessSocket))
 	systest.Must(d.t, err)
-	b := &boundary{d, make(chan map[access]int, 1)}
+	b := &boundary{d: d, auditor: &auditor{d: d}, received: make(chan map[access]int, 1)}
 	d.t.Cleanup(func() { _ = socket.Close() })
 	go func() {
 		counts, line := map[access]int{}, make([]byte, 256)
@@ -79,9 +91,42 @@ func newBoundary(d *deployment) *boundary {
 				return
 			}
 			counts[a]++
+			i, now := d.history.instance(a.instance), d.history.now()
+			b.calls = append(b.calls, servedCall{span{now, now}, i.service, i.region == "us"})
 		}
 	}()
 	return b
+}
+
+// fetchPages has an auditor fetch pages until ctx ends.
+func (b *boundary) fetchPages(ctx context.Context) {
+	if b != nil {
+		b.auditor.beginPeriod()
+		b.auditor.keepFetching(ctx)
+	}
+}
+
+// callAfterRecovery makes the calls of a last period, whose page must be green. The other traffic must have stopped.
+func (b *boundary) callAfterRecovery() {
+	if b == nil || !b.d.recovered.Load() {
+		return
+	}
+	d := b.d
+	b.auditor.endPeriod()
+	d.await("the operator forgot the missing callers", func() error {
+		_, err := d.Dona("caller forget --all --reason soak")
+		return err
+	})
+	b.auditor.beginPeriod()
+	for range 10 {
+		for _, caller := range callers {
+			for _, service := range d.scenario.targets(caller) {
+				d.send(caller, service)
+			}
+		}
+	}
+	b.auditor.endPeriod("contained")
+	b.auditor.fetchAgain()
 }
 
 // check records the violations. The traffic must have stopped.
@@ -108,6 +153,8 @@ func (b *boundary) check() {
 	for _, problem := range problems {
 		d.history.violate(safety, problem)
 	}
+	calls := servedCalls{services: services, received: b.calls, answered: d.history.answeredCalls()}
+	d.history.violations = append(d.history.violations, b.auditor.judge(calls)...)
 }
 
 // judgeBoundary evaluates the applications' logs and each service's flows. The audit log may miss

@@ -184,7 +184,11 @@ func (d *deployment) enroll(name, path string) string {
 
 // expose returns the address at which callers and the observer reach an instance.
 func (d *deployment) expose(name, address string) string {
-	relay := d.Relay(address)
+	ip := localIP
+	if d.history.instance(name).region == "us" {
+		ip = foreignIP
+	}
+	relay := d.RelayOn(ip, address)
 	d.links["callers>"+name], d.addresses[name] = []*systest.Relay{relay}, relay.Address
 	return relay.Address
 }

@@ -11,8 +11,10 @@ import (
 	"log/slog"
 	"net/http"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 
 	"google.golang.org/grpc/encoding"
@@ -70,7 +72,8 @@ func serveSDKClient(args []string) error {
 		return err
 	}
 	services := &http.Client{Transport: client.Transport(dona.TransportConfig{Timeout: upstreamTimeout})}
-	return http.ListenAndServe(address, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	defer client.Close()
+	return serveUntilTerminated(address, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		status, body, err := forward(r, services)
 		switch {
 		case errors.Is(err, dona.ErrUpstreamTimeout):
@@ -83,6 +86,23 @@ func serveSDKClient(args []string) error {
 		w.WriteHeader(status)
 		_, _ = io.WriteString(w, body)
 	}))
+}
+
+// serveUntilTerminated finishes the requests in flight after SIGTERM.
+func serveUntilTerminated(address string, handler http.Handler) error {
+	terminated, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer stop()
+	server := &http.Server{Addr: address, Handler: handler}
+	failed := make(chan error, 1)
+	go func() { failed <- server.ListenAndServe() }()
+	select {
+	case err := <-failed:
+		return err
+	case <-terminated.Done():
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 2*upstreamTimeout)
+	defer cancel()
+	return errors.Join(context.Cause(terminated), server.Shutdown(ctx))
 }
 
 func forward(r *http.Request, services *http.Client) (status int, body string, err error) {
@@ -121,7 +141,7 @@ func (c skewedCodec) Marshal(message any) (mem.BufferSlice, error) {
 	return c.CodecV2.Marshal(batch)
 }
 
-// shiftTimes adds offset to every timestamp of a message and of the items in its lists.
+// shiftTimes adds offset to every timestamp of a message and of the messages in it.
 func shiftTimes(message protoreflect.Message, offset time.Duration) {
 	message.Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
 		switch {
@@ -131,6 +151,8 @@ func shiftTimes(message protoreflect.Message, offset time.Duration) {
 			for i := range value.List().Len() {
 				shiftTimes(value.List().Get(i).Message(), offset)
 			}
+		case field.Message() != nil && !field.IsMap():
+			shiftTimes(value.Message(), offset)
 		}
 		return true
 	})

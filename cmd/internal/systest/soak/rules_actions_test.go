@@ -66,8 +66,7 @@ var ruleActions = map[string]struct {
 		})
 	}},
 	"restore-redis": {store: redisStore, run: func(r *rulesRun, s step) {
-		systest.Must(r.t, r.Redis.Do(systest.RedisPassword, "SAVE"))
-		r.loseStore(s, func() { systest.Must(r.t, r.restoreRedis()) })
+		r.restoreAfter(redisStore, s, func() {})
 	}},
 	// The operator adopts the store on the first host, which has missed the changes.
 	"erase-redis-with-outdated-host": {store: redisStore, run: func(r *rulesRun, s step) {
@@ -82,8 +81,7 @@ var ruleActions = map[string]struct {
 		r.replaceEmbedded(s, func() {})
 	}},
 	"restore-embedded": {store: embeddedStore, run: func(r *rulesRun, s step) {
-		r.dona("store backup rules.backup")
-		r.replaceEmbedded(s, func() { r.dona("store restore rules.backup --data-dir " + r.Hosts[0].DataDir) })
+		r.restoreAfter(embeddedStore, s, func() {})
 	}},
 	"copy-back-embedded": {store: embeddedStore, run: func(r *rulesRun, s step) {
 		back := r.history.outage(storeData)
@@ -194,4 +192,19 @@ func (r *rulesRun) loseStore(s step, lose func()) {
 	r.applyChanges(step{changes: s.pending})
 	time.Sleep(exposure)
 	r.dona("store release --reason soak")
+}
+
+// restoreAfter saves the store, runs lost, and then recovers from that backup as loseStore does.
+func (r *rulesRun) restoreAfter(store string, s step, lost func()) {
+	if store == redisStore {
+		systest.Must(r.t, r.Redis.Do(systest.RedisPassword, "SAVE"))
+		lost()
+		r.loseStore(s, func() { systest.Must(r.t, r.restoreRedis()) })
+		return
+	}
+	r.backups++
+	backup := fmt.Sprint("rules-", r.backups, ".backup")
+	r.dona("store backup " + backup)
+	lost()
+	r.replaceEmbedded(s, func() { r.dona("store restore " + backup + " --data-dir " + r.Hosts[0].DataDir) })
 }

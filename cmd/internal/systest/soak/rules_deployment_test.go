@@ -31,6 +31,9 @@ type rulesRun struct {
 	callers     map[string]*ruleCaller
 	regionFlags string // that apply a change whatever its effect
 	requests    sync.WaitGroup
+	traffic     sync.Mutex // pauses the traffic while it is locked
+	auditor     *auditor
+	backups     int
 }
 
 type ruleCaller struct {
@@ -45,7 +48,7 @@ func (c *ruleCaller) relays() []*systest.Relay { return slices.Concat(c.link.GRP
 
 func runRules(t *testing.T, programs string, s rulesScenario) {
 	r := deployRules(t, programs, s)
-	stop := r.background(r.watchScheduler, r.callServices)
+	stop := r.background(r.watchScheduler, r.callServices, r.auditor.keepFetching)
 	defer func() { // also after a step has failed
 		stop()
 		r.requests.Wait()
@@ -53,17 +56,22 @@ func runRules(t *testing.T, programs string, s rulesScenario) {
 	}()
 	r.settle()
 	r.history.begin()
+	r.endPeriod()
+	r.runConfirmed(s)
 	for _, step := range s.steps {
 		r.history.event("STEP  %s", step)
 		ruleActions[step.action].run(r, step)
 		r.settle()
+		r.endPeriod()
 	}
+	r.auditor.fetchAgain()
 }
 
 func deployRules(t *testing.T, programs string, s rulesScenario) *rulesRun {
 	d := newDeployment(t, programs, scenario{seed: s.seed, store: s.store, ttl: time.Hour})
 	d.history.instances = ruleEndpoints
 	r := &rulesRun{deployment: d, log: newRuleLog(d.history), callers: map[string]*ruleCaller{}, regionFlags: " --force"}
+	r.auditor = &auditor{d: d}
 	if strings.Contains(string(d.MustDona("region set --help")), "--release-callers") {
 		r.regionFlags += " --release-callers"
 	}
@@ -191,9 +199,11 @@ func (r *rulesRun) stopCaller(s step) {
 
 func (r *rulesRun) callServices(ctx context.Context) {
 	for backoff.Sleep(ctx, requestInterval) == nil {
+		r.traffic.Lock()
 		for _, caller := range ruleCallers {
 			r.callEachService(caller)
 		}
+		r.traffic.Unlock()
 	}
 }
 
@@ -235,6 +245,7 @@ func (r *rulesRun) reportRules(s rulesScenario) {
 	v, tally := r.log.judge()
 	fmt.Printf("rules of seed %d: the servers received %d calls, %d of them by earlier rules; %d requests had to be denied, and %d to be served\n",
 		s.seed, tally.calls, tally.late, tally.forbidden, tally.entitled)
+	v.violations = append(v.violations, r.auditor.judge(r.log.servedCalls())...)
 	if len(v.violations) > 0 {
 		r.Write("calls.txt", r.log.callLog())
 	}

@@ -154,7 +154,7 @@ func run(t *testing.T, dir string, s scenario) {
 	d := deploy(t, dir, s)
 	stopProbes := d.background(d.probes()...)
 	defer stopProbes()
-	stopTraffic := d.background(d.traffic()...)
+	stopTraffic := d.background(append(d.traffic(), d.boundary.fetchPages)...)
 	defer stopTraffic()
 	if !d.await("the deployment was ready for the first fault", d.warmedUp) {
 		stopTraffic()
@@ -185,6 +185,7 @@ func run(t *testing.T, dir string, s scenario) {
 	stopOperator()
 	stopSupervisors()
 	stopTraffic()
+	d.boundary.callAfterRecovery()
 	stopProbes()
 	d.boundary.check()
 	d.report()
