@@ -92,21 +92,23 @@ func TestARegionMissesTheEndOfAnException(t *testing.T) {
 	s := newCluster(t).servePay()
 	s.defineRegions()
 	s.dona("policy set pay --cross-boundary")
-	connected, orders := s.startProxy("counter", "pay"), s.deploy("orders", "v1", euCentral)[0]
+	connected, teller := s.startProxy("counter", "pay"), s.newInstance("teller", "v1", euCentral)
+	teller.calls = "pay"
+	teller.dial() // it has no endpoint, whose loss would also name it in an alarm
 	s.awaitWatchers()
 	s.disconnect(euCentral)
 
 	s.stage("the exception is revoked")
-	s.expectNamed(s.Sh("dona policy set pay --cross-boundary=false"), "counter", "orders")
-	s.awaitAlarm("orders")
-	s.UntilPrinted("orders", "dona status pay")
+	s.expectNamed(s.Sh("dona policy set pay --cross-boundary=false"), "counter", "teller")
+	s.awaitAlarm("teller")
+	s.UntilPrinted("teller", "dona status pay")
 	s.awaitDeliveryTime()
-	p := s.beginPeriodWithout("orders")
+	p := s.beginPeriodWithout("teller")
 	s.sendOrders(connected, 100)
-	if s.placeOrders(orders) == 0 {
+	if s.placeOrders(teller) == 0 {
 		t.Fatal("no call left the EU, so the caller does not route by the exception")
 	}
-	p.await(exitsWith(exitMayHaveLeft), blames("orders"))
+	p.await(exitsWith(exitMayHaveLeft), blames("teller"))
 
 	s.stage("the region returns")
 	s.reconnect(euCentral)

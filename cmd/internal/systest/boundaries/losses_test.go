@@ -23,10 +23,10 @@ func TestARestoreIsAGapInThePeriodThatItLost(t *testing.T) {
 	s.dona("policy set pay --cross-boundary")
 	s.awaitWatchers()
 	s.sendAbroad(proxy)
+	lost.await(verdictIs("exception", 0), lost.hasEveryCall)
 	s.dona("policy set pay --cross-boundary=false")
 	s.awaitWatchers()
 	lost.end()
-	lost.await(verdictIs("exception", 0), lost.hasEveryCall)
 
 	s.stage("the backup is restored")
 	host.StopWith(syscall.SIGTERM)
