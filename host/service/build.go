@@ -323,13 +323,17 @@ func (s source) Build(tx store.ReadTx, service string, previous *snapshot.Built)
 func (s *Snapshot) built() *snapshot.Built {
 	s = cmp.Or(s.watched, s)
 	config := s.Config
+	var exempt *donav1.Boundaries // an older host sends this version without the mark
+	if config.Boundaries.GetExempt() {
+		exempt = config.Boundaries
+	}
 	return &snapshot.Built{
 		Version: config.Version, Checksum: config.Checksum, Full: config, Carry: s, Weight: s.weight(), Damage: s.damage,
 		Unchanged: &donav1.ConfigSnapshot{
 			Service: config.Service, Version: config.Version, Checksum: config.Checksum, Form: donav1.ConfigSnapshot_FORM_UNCHANGED,
 			// The checksum does not show whether the client has these.
 			LastResort: config.LastResort, CookieKey: config.CookieKey, UpstreamTimeoutMs: config.UpstreamTimeoutMs, Rehearsal: config.Rehearsal,
-			Preview: config.Preview, RouteWatch: config.RouteWatch,
+			Preview: config.Preview, RouteWatch: config.RouteWatch, Boundaries: exempt,
 		},
 	}
 }

@@ -1,5 +1,5 @@
-// Package listenerid identifies a proxy across restarts. dona proxy passes an [ID] to the SDK,
-// which sends it with each watch, so that the hosts stop waiting for the previous process.
+// Package listenerid identifies a caller across restarts. dona proxy passes an [ID] to the SDK, which
+// otherwise makes its own. It is sent with watches and reports, so that the hosts stop waiting for the previous process.
 package listenerid
 
 import (

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/sdk/dona/decide"
+	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+	"github.com/dodona-project/dodona/sdk/dona/internal/report"
 )
 
 const (
@@ -30,7 +32,6 @@ func (s *Service) apply(program *decide.Program) {
 		}
 	}
 	s.calls.Update(ids, program.Withdrawn, s.held.snapshot.Config().GetPreview().GetVariant())
-	s.calls.SetBoundaries(s.held.snapshot.Config().GetBoundaries())
 	s.calls.Returns.Update(program)
 	s.outliers.retain(program)
 	st := &state{program: program}
@@ -44,6 +45,19 @@ func (s *Service) apply(program *decide.Program) {
 		return
 	}
 	s.reportBusy(st, draining, true)
+}
+
+// noteRules tells the calls in flight and the account that picks now use st. A caller that has lost its
+// access has no routes, but still owes an account.
+func (s *Service) noteRules(st *state) {
+	boundaries := s.held.snapshot.Config().GetBoundaries()
+	s.targets.update(st.program)
+	s.calls.SetRules(&flight.Rules{Program: st.program, Boundaries: boundaries, Stale: st.stale})
+	rules := report.Rules{Boundaries: boundaries}
+	if isDropped := st.program != s.held.program; !isDropped {
+		rules.Version = st.program.Version()
+	}
+	s.client.reporter.SetRules(s.name, rules)
 }
 
 // reportBusy reports which draining endpoints still have calls in flight, and polls

@@ -67,6 +67,7 @@ func (s *Service) routeBy(config *donav1.ConfigSnapshot, normal *state) {
 	}
 	s.guard.Store(guard)
 	s.current.Store(normal)
+	s.noteRules(normal)
 }
 
 // demote returns a snapshot in which a canary's endpoints are only a last resort.

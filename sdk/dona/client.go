@@ -3,6 +3,9 @@ package dona
 import (
 	"context"
 	"fmt"
+	"maps"
+	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,16 +24,20 @@ import (
 // Client is a connection to the hosts of one deployment. Create it with [Dial], share it within
 // the process, and close it when you are done.
 type Client struct {
-	opts     *options
-	hosts    []*host
-	health   *hosts.Set // of hosts, by their place
-	cache    diskCache
-	listener *listenerid.ID // nil except in dona proxy
-	reporter *report.Reporter
-	reported int // the host that failed the report under way, or hosts.None; owned by the reporter
+	opts      *options
+	hosts     []*host
+	health    *hosts.Set // of hosts, by their place
+	cache     diskCache
+	listener  *listenerid.ID
+	listening sync.Once // done once listener has an address, or dona proxy will give it one
+	reporter  *report.Reporter
+	reported  atomic.Int64 // the host that failed the latest report, or hosts.None
 
 	success   atomic.Pointer[hostSuccess] // nil unless a watch may be waiting for it
 	responded atomic.Bool                 // a host with a store has responded since Dial
+
+	stopped atomic.Bool // picks fail, because the client was closed while there were boundaries
+	closing []*Service  // the services when Close began
 
 	ctx    context.Context // ends when Close begins
 	cancel context.CancelFunc
@@ -76,9 +83,13 @@ func Dial(ctx context.Context, target string, opts ...Option) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("dial: target %w", err)
 	}
-	c := &Client{opts: o, health: hosts.New(len(addresses), o.random), reported: hosts.None,
+	c := &Client{opts: o, health: hosts.New(len(addresses), o.random),
 		services: map[string]*Service{}, registrations: map[*Registration]struct{}{}}
-	c.listener = listenerid.FromContext(ctx)
+	if c.listener = listenerid.FromContext(ctx); c.listener != nil {
+		c.listening.Do(func() {})
+	} else {
+		c.listener = new(listenerid.ID)
+	}
 	if o.identity != nil {
 		o.credentials = newRolloutCredentials(c)
 	}
@@ -95,6 +106,7 @@ func Dial(ctx context.Context, target string, opts ...Option) (*Client, error) {
 	if c.cache = newDiskCache(o, addresses); c.cache.isDefault() {
 		c.work.Go(func() { c.cache.followRotation(c.ctx) })
 	}
+	machine := machineName()
 	c.reporter = report.New(report.Config{
 		Send:        c.sendReport,
 		Caller:      o.callerService,
@@ -102,6 +114,12 @@ func Dial(ctx context.Context, target string, opts ...Option) (*Client, error) {
 		AcceptDelay: !o.fixedInterval,
 		Random:      o.random,
 		Log:         o.log,
+		Machine:     machine,
+		Pod:         podName(os.Getenv, os.ReadFile, machine),
+		Listener:    c.listener,
+		Unsent:      c.cache.unsent(o),
+		Connected:   c.connected,
+		Unfinished:  c.unfinished,
 	})
 	return c, nil
 }
@@ -131,6 +149,7 @@ func (c *Client) Service(serviceName string) *Service {
 	case c.closed:
 		s.refused = ErrClosed
 	default:
+		c.reporter.Begin()
 		c.work.Go(func() { s.watch(c.ctx) })
 	}
 	return s
@@ -160,8 +179,10 @@ func (c *Client) Stats() Stats {
 const closeTimeout = 1750 * time.Millisecond
 
 // Close deregisters the client's endpoints, flushes pending reports and disconnects. It returns
-// within 2 s, with an error if something could not be delivered. Services keep routing by their
-// last snapshot. Further calls do nothing.
+// within 2 s, with an error if something could not be delivered. Further calls do nothing.
+//
+// Services keep routing by their last snapshot, unless there are residency boundaries. Then picks fail
+// with [ErrClosed], and calls that are still in flight after 0.5 s are aborted.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	if c.closed {
@@ -169,6 +190,7 @@ func (c *Client) Close() error {
 		return nil
 	}
 	c.closed = true
+	c.closing = slices.Collect(maps.Values(c.services))
 	var open []*Registration
 	for r := range c.registrations {
 		open = append(open, r)
@@ -193,6 +215,9 @@ func (c *Client) Close() error {
 				keep(err)
 			}
 		})
+	}
+	if c.reporter.HasBoundaries() {
+		c.stopCalls()
 	}
 	reported := c.reporter.Close(ctx)
 	closing.Wait()

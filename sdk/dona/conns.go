@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/internal/reason"
@@ -77,6 +79,11 @@ func (c *Client) api(ctx context.Context, h *host) (donav1.ControlPlaneClient, e
 		return nil, err
 	}
 	return donav1.NewControlPlaneClient(h.conn), nil
+}
+
+// connected reports whether there is a connection to any host.
+func (c *Client) connected() bool {
+	return slices.ContainsFunc(c.hosts, func(h *host) bool { return h.conn.GetState() == connectivity.Ready })
 }
 
 // next returns the host to ask now. avoid is the place of the one that just failed
@@ -159,11 +166,14 @@ func (c *Client) stay(h *host, cancel context.CancelCauseFunc) (stop func() bool
 // hosts know of a reporter they share, so a batch counts once wherever it arrives.
 func (c *Client) sendReport(ctx context.Context, try int, batch *donav1.StatsBatch) (*donav1.ReportAck, error) {
 	if try == 0 {
-		c.reported, batch.CallerZone = hosts.None, c.opts.callerZone
-		batch.CallerRegion = &c.opts.callerRegion
+		c.reported.Store(hosts.None)
 	}
-	h := c.next(c.reported)
-	c.reported = h.place
+	batch.CallerRegion = &c.opts.callerRegion
+	if !batch.GetAccount().GetRelayed() {
+		batch.CallerZone = c.opts.callerZone
+	}
+	h := c.next(int(c.reported.Load()))
+	c.reported.Store(int64(h.place))
 	api, err := c.api(ctx, h)
 	if err != nil {
 		c.note(h, err)

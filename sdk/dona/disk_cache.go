@@ -117,6 +117,21 @@ func (d diskCache) dir() *cache.Dir {
 	return &cache.Dir{Path: d.written, Region: d.region}
 }
 
+// unsent returns the place for this caller's unsent reports, or nil. The hosts accept them only from
+// the same service, and place them by the region.
+func (d diskCache) unsent(o *options) *cache.Unsent {
+	dir := d.dir()
+	if dir == nil {
+		return nil
+	}
+	caller := o.callerService
+	if caller == "" && o.identity != nil {
+		id, _ := ownID(o.identity)
+		caller = id.String()
+	}
+	return dir.Unsent(fmt.Sprintf("%q %q %t", caller, o.callerRegion, o.identity != nil))
+}
+
 func (d diskCache) followRotation(ctx context.Context) {
 	for backoff.Sleep(ctx, rotationCheck) == nil {
 		d.private.Dir()

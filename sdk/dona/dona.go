@@ -136,14 +136,14 @@ func (p *Pick) done(o Outcome, route string, sample report.Sample) {
 	if guard := p.service.guard.Load(); guard != nil {
 		guard.observe(p.service, p.Endpoint.Variant, o.Success)
 	}
-	p.load.End()
-	p.load = nil
 	outcome := report.Outcome{Success: o.Success, Latency: o.Latency, Code: o.Code, Route: route}
 	if reporter := p.service.client.reporter; sample.Selected {
 		reporter.Sampled(p.program, p.index, outcome, sample)
 	} else {
 		reporter.Outcome(p.program, p.index, outcome)
 	}
+	p.load.End() // only now, so that Close finds the call either recorded or in flight
+	p.load = nil
 	if p.ended != nil {
 		p.ended(o, true)
 	}
@@ -168,25 +168,35 @@ func (p *Pick) abandon(waited time.Duration) {
 }
 
 // reportUncounted sends the sample of a call that has no outcome in the statistics, unless the
-// pick has ended.
-func (p *Pick) reportUncounted(r flight.Result, success bool, sample report.Sample) {
+// pick has ended. It reports whether the hosts count that sample as the call.
+func (p *Pick) reportUncounted(r flight.Result, success bool, sample report.Sample) (isCall bool) {
 	if p.load == nil || !sample.Selected || r.Class == flight.Unreported {
-		return
+		return false
 	}
 	if r.Class == flight.Abandoned {
 		r.Code = classify.Abandoned
 	}
 	if s := p.service; s.ingress.Load().watch != nil { // otherwise the hosts evaluate no samples
 		sample.Uncounted = true
-		s.client.reporter.Sampled(p.program, p.index, report.Outcome{Success: success, Latency: r.Latency, Code: r.Code}, sample)
+		isCall = s.client.reporter.Sampled(p.program, p.index, report.Outcome{Success: success, Latency: r.Latency, Code: r.Code}, sample)
 	}
+	return isCall && r.Class != flight.Abandoned
+}
+
+// discard ends a pick whose request was sent, but whose outcome says nothing about its variant. It
+// still counts for residency.
+func (p *Pick) discard() {
+	if p.load != nil && p.service.calls.Audited() {
+		p.service.client.reporter.Uncounted(p.program, p.index)
+	}
+	p.Cancel()
 }
 
 // report ends the pick of a tracked call.
 func (p *Pick) report(r flight.Result, sample report.Sample) {
 	switch r.Class {
 	case flight.Unreported:
-		p.Cancel()
+		p.discard()
 	case flight.Abandoned:
 		p.abandon(r.Latency)
 	default:

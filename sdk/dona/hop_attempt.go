@@ -94,6 +94,7 @@ func (a *attempt) send(base http.RoundTripper, body io.ReadCloser) (resp *http.R
 	how := a.ending(flight.Unreachable)
 	if invalidRequest(err) || errors.As(err, new(*detourError)) {
 		how = flight.CallerError
+		a.pick.Cancel() // nothing was sent
 	}
 	var op *net.OpError
 	unsent := a.connecting.Load() || errors.As(err, &op) && op.Op == "dial"
@@ -137,7 +138,7 @@ func (a *attempt) outgoing(body io.ReadCloser, ownTransport bool) *http.Request 
 	a.call.Endpoint, a.call.Variant, a.call.Timeout = a.pick.Endpoint.ID, a.pick.Endpoint.Variant, h.timeout
 	a.call.Preview = a.purpose == purpose.Preview
 	a.call.NoUploadTimeout = h.noUploadTimeout
-	a.call.Region = a.pick.Endpoint.Region
+	a.call.Address, a.call.Region, a.call.Version = a.pick.Endpoint.Address, a.pick.Endpoint.Region, a.pick.program.Version()
 	uploads := reqkind.HasBody(req) && !inMemory(req)
 	a.call.Aborter = a // any stream ends when its caller loses access
 	_, notifies := ctx.(proxyhooks.CancelNotifier)
@@ -263,7 +264,7 @@ func (a *attempt) end(how flight.Ending, status flight.Status) flight.Result {
 	case a.purpose.Allows(purpose.ReportOutcome):
 		sample := a.sample(how == flight.Completed)
 		if a.cacheMiss {
-			a.pick.Cancel()
+			a.pick.discard()
 			break
 		}
 		a.noteForTests(result, sample)
@@ -277,10 +278,9 @@ func (a *attempt) end(how flight.Ending, status flight.Status) flight.Result {
 		}
 		sample := a.sample(how == flight.Completed)
 		a.noteForTests(result, sample)
-		a.reportUncounted(result, sample)
-		a.pick.Cancel()
+		a.endUncounted(result, sample)
 	default:
-		a.pick.Cancel()
+		a.pick.discard()
 	}
 	return result
 }

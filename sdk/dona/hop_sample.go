@@ -54,9 +54,18 @@ func (h *hop) handler(req *http.Request) (hash uint32, operation string) {
 }
 
 // reportUncounted reports an attempt that is evidence about its route, but not part of the statistics.
-func (a *attempt) reportUncounted(result flight.Result, sample report.Sample) {
-	if result.Class != flight.Abandoned || a.resp == nil {
-		a.pick.reportUncounted(result, a.succeeded(result), sample)
+// The result is that of Pick.reportUncounted.
+func (a *attempt) reportUncounted(result flight.Result, sample report.Sample) (isCall bool) {
+	leftDuringResponse := result.Class == flight.Abandoned && a.resp != nil
+	return !leftDuringResponse && a.pick.reportUncounted(result, a.succeeded(result), sample)
+}
+
+// endUncounted is reportUncounted, and ends the pick.
+func (a *attempt) endUncounted(result flight.Result, sample report.Sample) {
+	if a.reportUncounted(result, sample) {
+		a.pick.Cancel()
+	} else {
+		a.pick.discard()
 	}
 }
 

@@ -79,7 +79,7 @@ func (a *attempt) abandonedSearch(result flight.Result) bool {
 func (a *attempt) report(result flight.Result, sample report.Sample) {
 	v, variant := a.hop.visit, a.pick.Endpoint.Variant
 	if v.lostSession(a.resp, variant) || a.abandonedSearch(result) {
-		a.pick.Cancel()
+		a.pick.discard()
 		return
 	}
 	if a.foreignAction() {
@@ -101,7 +101,7 @@ func (a *attempt) report(result flight.Result, sample report.Sample) {
 	case awaitsSearch && (counts || usual):
 		v.held = &heldMiss{a.pick, result, sample}
 	default:
-		a.pick.Cancel()
+		a.pick.discard()
 	}
 }
 
@@ -115,6 +115,6 @@ func (v *visit) endSearch(result searchResult) {
 		miss.sample.ForeignAsset = false
 		miss.pick.report(miss.result, miss.sample)
 	default:
-		miss.pick.Cancel()
+		miss.pick.discard()
 	}
 }

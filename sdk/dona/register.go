@@ -70,6 +70,7 @@ func (c *Client) Register(ctx context.Context, e OwnEndpoint) (*Registration, er
 		return nil, fmt.Errorf("register: %w", err)
 	}
 	e.Labels = maps.Clone(e.Labels)
+	c.noteRegistered(e.Address)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {

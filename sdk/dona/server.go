@@ -57,6 +57,7 @@ func (c *Client) Serve(server *http.Server, listener net.Listener, config Server
 		_ = listener.Close() // as server.Serve does
 		return err
 	}
+	c.noteListener(listener.Addr())
 	handler := &authorizingHandler{server: secured, next: server.Handler}
 	if handler.next == nil {
 		handler.next = http.DefaultServeMux

@@ -76,10 +76,9 @@ func (a *attempt) foreignAction() bool {
 func (a *attempt) reportForeignAction(result flight.Result, sample report.Sample) {
 	switch v := a.hop.visit; {
 	case a.purpose == purpose.Search, v.search == maybeElsewhere:
-		a.pick.Cancel()
+		a.pick.discard()
 	case v.action == nil: // it cannot be repeated, so it is only worth a warning
-		a.reportUncounted(result, sample)
-		a.pick.Cancel()
+		a.endUncounted(result, sample)
 	case v.search == notSearched:
 		v.held = &heldMiss{a.pick, result, sample}
 	default:

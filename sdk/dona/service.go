@@ -32,6 +32,7 @@ type Service struct {
 	ingress         atomic.Pointer[ingressSettings] // set before current
 
 	calls     flight.Set
+	targets   pickTargets
 	outliers  outliers
 	sampler   sampler
 	pages     recentPages
@@ -93,7 +94,8 @@ func (s *Service) Name() string { return s.name }
 //
 // It returns [ErrNoData] before the first snapshot (see [Service.Ready]) and [ErrUnit] for an
 // invalid unit. If no endpoint is eligible, the error is a [*DeniedError] or an
-// [*UnavailableError], and the Pick contains only the Decision.
+// [*UnavailableError], and the Pick contains only the Decision. After [Client.Close], it returns
+// [ErrClosed] if there are residency boundaries.
 func (s *Service) Pick(ctx context.Context, req Request) (pick Pick, err error) {
 	// Request and Pick are large. This wrapper is inlined, which saves copying them.
 	err = s.pickInto(ctx, &req, &pick, nil)
@@ -117,6 +119,9 @@ func (s *Service) pickInto(ctx context.Context, req *Request, pick *Pick, v *vis
 	d.Kind, d.Reason, d.ConfigVersion, d.Stale = res.Kind, res.Reason, p.Version(), st.stale
 	if res.Err == nil {
 		if !s.acquire(st, req, &res, v) {
+			if s.client.stopped.Load() {
+				return ErrClosed
+			}
 			return s.pickInto(ctx, req, pick, v)
 		}
 		pick.Endpoint = p.Endpoint(res.Endpoint) // no pointer, so no write barrier
@@ -150,7 +155,7 @@ func (s *Service) pickInto(ctx context.Context, req *Request, pick *Pick, v *vis
 
 // acquire avoids ejected endpoints and counts the call as in flight. It fails if the
 // snapshot was replaced meanwhile, because the endpoint may already have been
-// reported as drained. v is nil unless the request has a sticky session.
+// reported as drained, or if the client has stopped. v is nil unless the request has a sticky session.
 func (s *Service) acquire(st *state, req *Request, res *decide.Result, v *visit) bool {
 	if res.Load.Ejected() {
 		st.program.Avoid(req, res, *s.outliers.ids.Load())
@@ -159,7 +164,7 @@ func (s *Service) acquire(st *state, req *Request, res *decide.Result, v *visit)
 		v.keepReplica(st.program, res)
 	}
 	res.Load.Begin()
-	if s.current.Load() != st {
+	if s.current.Load() != st || s.client.stopped.Load() {
 		res.Load.End()
 		return false
 	}
@@ -190,6 +195,9 @@ func (s *Service) failover(ctx context.Context, req Request, from Decision, leav
 	s.explainDenial(&res, d)
 	if res.Err == nil {
 		if !s.acquire(st, &req, &res, nil) {
+			if s.client.stopped.Load() {
+				return pick, ErrClosed
+			}
 			return s.failover(ctx, req, from, leave)
 		}
 		pick.Endpoint = p.Endpoint(res.Endpoint)

@@ -135,7 +135,7 @@ func checkPlace(kept *cache.Kept, region string) error {
 	boundaries := kept.Snapshot.Config().GetBoundaries()
 	own, defined := boundaries.GetByRegion()[region]
 	switch {
-	case boundaries == nil, boundaries.GetUnplaced(): // it is the same for every caller, or has no routes
+	case boundaries == nil, boundaries.GetExempt(), boundaries.GetUnplaced(): // it is the same for every caller, or has no routes
 		return nil
 	case own != "" && own != boundaries.GetCaller():
 		return fmt.Errorf("was saved outside boundary %s, which this caller's region is in", own)

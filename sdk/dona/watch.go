@@ -127,6 +127,7 @@ func (s *Service) watchRequest(clientID string) *donav1.WatchConfigRequest {
 		AcceptDelta:   true,
 
 		SupportsPreviews: true,
+		SendsAccount:     true,
 	}
 }
 
@@ -263,7 +264,8 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 		if have == nil || version != have.Version() || len(f.GetChecksum()) > 0 && !bytes.Equal(f.GetChecksum(), have.Config().GetChecksum()) {
 			return false, fmt.Errorf("%w: version %d is marked unchanged, but the current version is %d", errFull, version, s.held.version())
 		}
-		if sameOutsideChecksum(f, have.Config()) {
+		newlyExempt := f.GetBoundaries().GetExempt() && !have.Config().GetBoundaries().GetExempt()
+		if sameOutsideChecksum(f, have.Config()) && !newlyExempt {
 			s.received = have
 			s.signer.SetKey(f.GetCookieKey())
 			s.use(s.held.program, h)
@@ -273,6 +275,9 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 		full.UpstreamTimeoutMs, full.Rehearsal = f.GetUpstreamTimeoutMs(), f.GetRehearsal()
 		full.Preview, full.RouteWatch = f.GetPreview(), f.GetRouteWatch()
 		full.CallerRegion = f.GetCallerRegion()
+		if newlyExempt {
+			full.Boundaries = f.GetBoundaries()
+		}
 		s.signer.SetKey(f.GetCookieKey())
 		f = full
 	}
@@ -317,7 +322,7 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 }
 
 func hasRules(s *donav1.ConfigSnapshot) bool {
-	return s.GetBoundaries() != nil || len(s.GetResidency().GetAllowedRegions()) > 0
+	return len(s.GetBoundaries().GetByRegion()) > 0 || len(s.GetResidency().GetAllowedRegions()) > 0
 }
 
 func sameRules(a, b *donav1.ConfigSnapshot) bool {

@@ -2341,8 +2341,8 @@ type ConfigSnapshot struct {
 	// Outside checksum format 1, and safe to ignore. In a frame of any form it replaces the client's
 	// current value; absent = no calls are sampled or inspected. GetStatus omits it.
 	RouteWatch *RouteWatch `protobuf:"bytes,20,opt,name=route_watch,json=routeWatch,proto3" json:"route_watch,omitempty"`
-	// Outside checksum format 1, and safe to ignore. Only full frames have it, and the host sends
-	// one when it changes. Absent = there is no boundary, or the service does not exist.
+	// Outside checksum format 1, and safe to ignore. Full frames have it, and the host sends one when
+	// it changes. An unchanged frame has it if exempt is set. Absent = there is no boundary, or no service.
 	Boundaries *Boundaries `protobuf:"bytes,21,opt,name=boundaries,proto3" json:"boundaries,omitempty"`
 	// The region in which the host has placed this caller, for Plan.region_plans. Outside checksum
 	// format 1, and safe to ignore. In a frame of any form it replaces the client's current value;
@@ -5114,7 +5114,7 @@ type OpenCalls struct {
 	CallerService string `protobuf:"bytes,9,opt,name=caller_service,json=callerService,proto3" json:"caller_service,omitempty"`
 	OpenedUnixMs  int64  `protobuf:"varint,10,opt,name=opened_unix_ms,json=openedUnixMs,proto3" json:"opened_unix_ms,omitempty"` // when the oldest of them began, by the caller's clock
 	// When the last of them ended; 0 = they are open. Calls that have ended are listed once, without
-	// a variant, if no host was accepting reports at the time.
+	// a variant, unless an older call to their endpoint is still open.
 	ClosedUnixMs  int64 `protobuf:"varint,11,opt,name=closed_unix_ms,json=closedUnixMs,proto3" json:"closed_unix_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

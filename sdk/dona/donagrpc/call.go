@@ -36,7 +36,7 @@ func (r *route) newCall(ctx context.Context, pick *dona.Pick) *call {
 	}
 	c.pick, c.route, c.ctx = *pick, r, ctx
 	c.Endpoint, c.Variant = pick.Endpoint.ID, pick.Endpoint.Variant
-	c.Region = pick.Endpoint.Region
+	c.Address, c.Region, c.Version = pick.Endpoint.Address, pick.Endpoint.Region, pick.Decision.ConfigVersion
 	return c
 }
 
@@ -75,6 +75,9 @@ func (c *call) done(info balancer.DoneInfo) {
 	how, result := c.classify(info)
 	if info.Err != nil && how != flight.CallerError {
 		c.route.rpcs.update(c.ctx, func(h *history) { h.tried = append(slices.Clip(h.tried), c.Endpoint) })
+	}
+	if how == flight.CallerError && !info.BytesSent {
+		c.pick.Cancel() // so that end reports nothing
 	}
 	c.end(how, result)
 	if !c.Duplex { // gRPC calls done once, and only an intercepted stream still refers to its attempt

@@ -7,6 +7,8 @@
 //
 // The message may have an additional field, regionField, with the region of the caller that saved it.
 //
+// The directory also holds unsent reports; see [Unsent].
+//
 // Files are replaced atomically and have mode 0600. Processes can share a directory: they
 // compare versions and write under a directory lock, so the newest version wins.
 package cache

@@ -14,16 +14,31 @@ import (
 // messageFormat is that of a file without a version: magic || SHA-256 of the message || protobuf message.
 type messageFormat struct{ kind, magic string }
 
-func (d *Dir) saveMessage(format messageFormat, name string, message proto.Message) error {
+func (f messageFormat) encode(message proto.Message) ([]byte, error) {
 	encoded, err := proto.Marshal(message)
+	if err != nil {
+		return nil, err
+	}
+	sum := sha256.Sum256(encoded)
+	return slices.Concat([]byte(f.magic), sum[:], encoded), nil
+}
+
+// decode reports whether the content is intact.
+func (f messageFormat) decode(content []byte, message proto.Message) bool {
+	content, hasMagic := bytes.CutPrefix(content, []byte(f.magic))
+	intact := hasMagic && len(content) >= sha256.Size && sha256.Sum256(content[sha256.Size:]) == [sha256.Size]byte(content)
+	return intact && proto.Unmarshal(content[sha256.Size:], message) == nil
+}
+
+func (d *Dir) saveMessage(format messageFormat, name string, message proto.Message) error {
+	content, err := format.encode(message)
 	if err != nil {
 		return err
 	}
 	if err := os.MkdirAll(d.Path, 0o700); err != nil {
 		return err
 	}
-	sum := sha256.Sum256(encoded)
-	return d.replace(name, slices.Concat([]byte(format.magic), sum[:], encoded))
+	return d.replace(name, content)
 }
 
 func (d *Dir) loadMessage(format messageFormat, name string, message proto.Message) error {
@@ -32,9 +47,7 @@ func (d *Dir) loadMessage(format messageFormat, name string, message proto.Messa
 	if err != nil {
 		return fmt.Errorf("%s file %s: %w", format.kind, file, err)
 	}
-	content, hasMagic := bytes.CutPrefix(content, []byte(format.magic))
-	intact := hasMagic && len(content) >= sha256.Size && sha256.Sum256(content[sha256.Size:]) == [sha256.Size]byte(content)
-	if !intact || proto.Unmarshal(content[sha256.Size:], message) != nil {
+	if !format.decode(content, message) {
 		return fmt.Errorf("%s file %s is corrupt", format.kind, file)
 	}
 	return nil

@@ -41,9 +41,10 @@ var (
 	ErrTimeout       = errors.New("upstream timeout")
 	ErrUploadStalled = errors.New("request body stalled")
 	ErrWithdrawn     = errors.New("stream closed because its variant was withdrawn")
-	// These two are an ErrWithdrawn, because callers react to all three by reconnecting.
+	// These are an ErrWithdrawn, because callers react to all of them by reconnecting.
 	ErrOutsideBoundary error = withdrawn("stream closed because its endpoint is outside the caller's boundary")
 	ErrDenied          error = withdrawn("stream closed because the caller has lost its access to the service")
+	ErrClientClosed    error = withdrawn("call aborted because the client was closed")
 )
 
 type withdrawn string
@@ -75,7 +76,8 @@ type Aborter interface{ Abort(cause error) }
 // Its methods are safe for concurrent use.
 type Call struct {
 	Endpoint, Variant string
-	Region            string        // of the endpoint
+	Address, Region   string        // of the endpoint
+	Version           uint64        // of the snapshot that selected it
 	Route             string        // from Routes
 	Timeout           time.Duration // longest wait without progress; 0 = none
 	Aborter           Aborter       // nil = cannot be interrupted
@@ -83,7 +85,7 @@ type Call struct {
 	NoUploadTimeout   bool          // the server limits pauses in the upload, so Timeout does not
 	StreamMethod      bool          // known to be a stream before any response
 	UnknownMethod     bool          // a gRPC method that may or may not be a stream
-	Preview           bool          // not reported as open, and not closed while its canary is at 0%
+	Preview           bool          // no evidence for a rollout, and not closed while its canary is at 0%
 
 	set        *Set
 	prev, next *Call // guarded by set.mu
@@ -110,6 +112,8 @@ var epoch = time.Now()
 
 // now reads only the monotonic clock, which is cheaper than time.Now.
 func now() time.Duration { return time.Since(epoch) }
+
+func (c *Call) abortable() bool { return !c.ended && c.aborted == nil && c.Aborter != nil }
 
 func (c *Call) waiting() bool { return c.blocked && !c.uploading }
 

@@ -1,7 +1,8 @@
 package flight
 
 import (
-	"math/bits"
+	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -61,7 +62,7 @@ type Set struct {
 	withdrawn func(variant string) bool
 	previewed string // the canary of the running rollout
 
-	boundaries atomic.Pointer[donav1.Boundaries]
+	rules atomic.Pointer[Rules]
 
 	// Denied closes all streams, because the caller has lost its access to the service.
 	Denied atomic.Bool
@@ -118,51 +119,41 @@ func (s *Set) Update(draining map[string]bool, withdrawn func(variant string) bo
 	}
 }
 
-// SetBoundaries applies the boundaries of a new snapshot. Streams that leave the caller's boundary
-// are closed without a grace period, as when an exception ends.
-func (s *Set) SetBoundaries(boundaries *donav1.Boundaries) { s.boundaries.Store(boundaries) }
-
-func (s *Set) leavesBoundary(c *Call) bool {
-	boundaries := s.boundaries.Load()
-	return boundaries.GetCaller() != "" && boundaries.ByRegion[c.Region] != boundaries.Caller
-}
-
-type openKey struct {
-	variant   string
-	streaming bool
-	outside   bool
-	waitingMs uint64
+// AbortAll interrupts every call that can be interrupted. It returns how many of those have not ended yet.
+func (s *Set) AbortAll() (aborted int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c := s.head; c != nil; c = c.next {
+		c.mu.Lock()
+		if c.abortable() {
+			c.aborted = ErrClientClosed
+			c.Aborter.Abort(c.aborted)
+		}
+		if !c.ended && c.aborted != nil {
+			aborted++
+		}
+		c.mu.Unlock()
+	}
+	return aborted
 }
 
 func (s *Set) sweep() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t := now()
-	counts := map[openKey]uint32{}
+	open := openCalls{}
 	for c := s.head; c != nil; c = c.next {
 		c.mu.Lock()
-		if !c.ended && c.aborted == nil && c.Aborter != nil {
+		if c.abortable() {
 			if c.aborted = s.overdue(c, t); c.aborted != nil {
 				c.Aborter.Abort(c.aborted)
 			}
 		}
-		switch {
-		case c.Preview, c.ended, c.aborted != nil, t-c.began < openAfter:
-		case c.established, c.StreamMethod, c.progressing(t):
-			counts[openKey{variant: c.Variant, streaming: true, outside: s.leavesBoundary(c)}]++
-		case c.waiting() && t-c.changed >= openAfter:
-			counts[openKey{variant: c.Variant, waitingMs: roundAge(t - c.changed)}]++
-		}
+		s.addOpen(open, c, t)
 		c.mu.Unlock()
 	}
-	var open []*donav1.OpenCalls
-	for k, n := range counts {
-		open = append(open, &donav1.OpenCalls{
-			Service: s.Service, Variant: k.variant, Count: n, Streaming: k.streaming, WaitingMs: k.waitingMs, OutsideBoundary: k.outside,
-		})
-	}
 	if len(open) > 0 || s.published {
-		s.Publish(s.Service, open)
+		s.Publish(s.Service, slices.Collect(maps.Values(open)))
 	}
 	s.published = len(open) > 0
 	if s.armed = s.head != nil; s.armed {
@@ -197,12 +188,4 @@ func (s *Set) overdue(c *Call, t time.Duration) error {
 		return ErrUploadStalled
 	}
 	return nil
-}
-
-// roundAge rounds down to whole seconds with four significant bits, so that calls
-// of similar age share an entry. It returns milliseconds.
-func roundAge(d time.Duration) uint64 {
-	seconds := uint64(d / time.Second)
-	drop := max(0, bits.Len64(seconds)-4)
-	return seconds >> drop << drop * 1000
 }

@@ -28,6 +28,7 @@ func (d *delay) covers(e *event) bool {
 func (r *Reporter) noteDelay(b *donav1.StatsBatch, ack *donav1.ReportAck) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	defer r.scheduleAccount()
 	if !b.AcceptsDelay || ack.GetDelayMs() == 0 {
 		r.delay, r.next.prompt = delay{}, true
 		return

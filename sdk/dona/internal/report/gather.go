@@ -39,6 +39,8 @@ type gather struct {
 	audits    map[auditKey]*uint32
 	auditFrom int64 // the first second of the current auditPeriod
 	gap       bool  // an audit did not fit
+	crowded   bool  // merging its calls has freed too little room
+	mark      mark  // set when it stops gathering
 
 	prompt      bool                               // it has an item that must not be delayed
 	delayedFrom int64                              // the first second of the current delayedPeriod
@@ -51,6 +53,7 @@ type callKey struct {
 	endpoint  int32
 	success   bool
 	abandoned bool
+	uncounted bool
 	latency   uint64 // microseconds, rounded
 	second    int64
 	code      string
@@ -128,7 +131,7 @@ func (g *gather) add(e *event, now time.Time) (lost uint64) {
 		} else if e.unitLen > 0 {
 			route = unique.Make(string(e.unit[:e.unitLen])).Value()
 		}
-		k := callKey{e.program, e.endpoint, e.success, e.denied, round(uint64(e.latency)), now.Unix(), clean(code, maxCode), route}
+		k := callKey{e.program, e.endpoint, e.success, e.denied, e.reason == uncountedCall, round(uint64(e.latency)), now.Unix(), clean(code, maxCode), route}
 		if !e.success {
 			return g.addFailure(k)
 		}
@@ -264,11 +267,15 @@ func round(us uint64) uint64 {
 
 func (k callKey) outcome(caller string, count uint32) *donav1.CallOutcome {
 	e := k.program.Endpoint(k.endpoint)
-	return &donav1.CallOutcome{
+	item := &donav1.CallOutcome{
 		Service: k.program.Service(), Variant: e.Variant, EndpointId: e.ID, Success: k.success, LatencyUs: k.latency,
 		UnixMs: k.second * 1000, Code: k.code, CallerService: caller, ConfigVersion: k.program.Version(), Count: count,
 		LastResort: k.program.LastResort(k.endpoint), Route: k.route, Sampling: true,
 	}
+	if k.uncounted {
+		item.Sample = &donav1.CallSample{Uncounted: true}
+	}
+	return item
 }
 
 // fill turns what was gathered into the items of a batch.
@@ -276,6 +283,16 @@ func (g *gather) fill(b *donav1.StatsBatch, caller string) {
 	if !g.prompt {
 		b.Calls = g.takeMergedCalls(caller)
 	}
+	g.fillCalls(b, caller)
+	b.Exposures = g.exposureItems()
+	if !g.prompt {
+		g.dateDelayed(b, g.mark.through)
+	}
+	b.Audits = g.auditItems()
+}
+
+// fillCalls adds the calls to a batch, and does not change the gather.
+func (g *gather) fillCalls(b *donav1.StatsBatch, caller string) {
 	for _, calls := range []map[callKey]*uint32{g.calls, g.failures} {
 		for k, n := range calls {
 			list := &b.Calls
@@ -290,10 +307,9 @@ func (g *gather) fill(b *donav1.StatsBatch, caller string) {
 		call.Sample = s.proto()
 		b.Calls = append(b.Calls, call)
 	}
-	b.Exposures = g.exposureItems()
-	if !g.prompt {
-		g.dateDelayed(b, time.Now())
-	}
+}
+
+func (g *gather) auditItems() (items []*donav1.AuditEvent) {
 	for k, n := range g.audits {
 		a := &donav1.AuditEvent{
 			Service: k.program.Service(), UnixMs: k.second * 1000, Decision: donav1.AuditEvent_DECISION_ALLOW,
@@ -306,6 +322,7 @@ func (g *gather) fill(b *donav1.StatsBatch, caller string) {
 			e := k.program.Endpoint(k.endpoint)
 			a.EndpointId, a.EndpointRegion = e.ID, e.Region
 		}
-		b.Audits = append(b.Audits, a)
+		items = append(items, a)
 	}
+	return items
 }

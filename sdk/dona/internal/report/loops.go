@@ -63,9 +63,9 @@ func (r *Reporter) fold() {
 // sender for the first item of a batch, for one that ends a delay, and when the batch is half full.
 func (r *Reporter) drain() (events int) {
 	now := time.Now()
-	due := false
+	due, complete := false, true
 	for _, q := range r.rings {
-		lost := uint64(0)
+		claimed := q.write.Load()
 		r.mu.Lock()
 		empty, prompt := r.next.items() == 0, r.next.prompt
 		for range ringSize {
@@ -74,15 +74,16 @@ func (r *Reporter) drain() (events int) {
 				break
 			}
 			events++
-			r.next.prompt = r.next.prompt || !r.delay.covers(e)
-			lost += r.next.add(e, now)
+			r.absorb(e, now)
 			q.release(e)
+		}
+		// A writer that has not filled its slot yet holds back the events behind it.
+		complete = complete && q.read >= claimed
+		if complete && q == r.rings[rings-1] && now.After(r.through) {
+			r.through = now
 		}
 		due = due || empty && r.next.items() > 0 || r.next.prompt != prompt || r.next.half()
 		r.mu.Unlock()
-		if lost > 0 {
-			r.dropped.Add(lost)
-		}
 	}
 	if due {
 		signal(r.due)
@@ -93,41 +94,19 @@ func (r *Reporter) drain() (events int) {
 // send delivers one batch after the other.
 func (r *Reporter) send() {
 	defer close(r.sent)
-	var sequence uint64
-	var announced uint64 // of Stats.Dropped
+	defer r.finish()
 	for {
-		closing := false
 		select {
 		case <-r.due:
 		case <-r.closing:
-			closing = true
+			return
 		}
-		if !closing {
-			closing = r.gatherMore()
+		if r.gatherMore() {
+			return
 		}
-		if closing {
-			<-r.folded
-		} else {
-			r.drain() // a call that is no longer open must have its outcome in this batch
-		}
-		if batch := r.take(); batch != nil {
-			// The host records a skipped number as a gap, once it has seen this reporter.
-			if sequence > 0 && len(batch.Audits) > 0 && r.gap.Swap(false) {
-				sequence++
-			}
-			sequence++
-			batch.Sequence = sequence
-			batch.ReporterId, _ = r.ID()
-			dropped := r.Stats().Dropped
-			batch.Dropped, announced = dropped-announced, dropped
-			if r.deliver(batch) {
-				sequence = 0 // under a new id
-			}
-			r.mu.Lock()
-			r.unacked = false
-			r.mu.Unlock()
-		}
-		if closing {
+		r.drain() // a call that is no longer open must have its outcome in this batch
+		r.take()
+		if !r.flush() {
 			return
 		}
 	}
@@ -145,33 +124,49 @@ func (r *Reporter) emptyGather() *gather {
 	return g
 }
 
-// take ends the gathering of a batch; nil when there is nothing to say.
-func (r *Reporter) take() *donav1.StatsBatch {
+// take ends the gathering of a batch and queues it, unless there is nothing to say.
+func (r *Reporter) take() {
 	uses, rehearsals := r.takeUses(), r.rehearsals.take()
 	r.mu.Lock()
 	problems := r.takeProblems()
-	g := r.next
+	g, full := r.next, r.takeFull()
+	if r.ending {
+		g = r.last // later calls are not part of the account
+	} else {
+		g.mark = r.mark()
+	}
 	applied := r.applied
 	open := r.takeOpen(maxItems - maxApplied - g.items())
-	r.urgent, r.taken = false, time.Now()
-	r.unacked = g.items()+len(applied)+len(open) > 0
-	if !r.unacked && len(uses)+len(problems)+len(rehearsals) == 0 {
+	required := r.accountDue || len(full) > 0 || g.mark.lostCalls > r.account.last.lostCalls
+	r.urgent, r.accountDue, r.taken = false, false, time.Now()
+	r.scheduleAccount()
+	r.unacked = r.unacked || g.items()+len(applied)+len(open) > 0
+	if !required && g.items()+len(applied)+len(open)+len(uses)+len(problems)+len(rehearsals) == 0 {
 		r.mu.Unlock()
-		return nil
+		return
 	}
 	delayed := !g.prompt && r.delay.services != nil
 	r.next, r.applied = r.emptyGather(), map[string]standing{}
+	r.backlog++
 	r.mu.Unlock()
-	if g.gap {
-		r.gap.Store(true)
+	for _, older := range full {
+		r.enqueueGathered(&donav1.StatsBatch{}, older)
 	}
-	b := &donav1.StatsBatch{Open: open, FlagUses: uses, RoutingProblems: problems, Rehearsals: rehearsals, AcceptsDelay: r.cfg.AcceptDelay, Delayed: delayed}
+	b := &donav1.StatsBatch{Open: open, FlagUses: uses, RoutingProblems: problems, Rehearsals: rehearsals, Delayed: delayed}
+	r.addApplied(b, applied)
 	busy := g.items() >= busyItems
-	g.fill(b, r.cfg.Caller)
-	if busy {
+	r.enqueueGathered(b, g)
+	if r.ending {
+		r.last = newGather()
+		r.last.mark = g.mark
+	} else if busy {
 		g.reset()
 		r.spare = g
 	}
+}
+
+// addApplied leaves the versions that do not fit for the next batch.
+func (r *Reporter) addApplied(b *donav1.StatsBatch, applied map[string]standing) {
 	for service, told := range applied {
 		if len(b.Applied)+len(told) > maxApplied {
 			r.mu.Lock()
@@ -185,7 +180,6 @@ func (r *Reporter) take() *donav1.StatsBatch {
 		}
 		b.Applied = append(b.Applied, told...)
 	}
-	return b
 }
 
 // tellPause is the least time between two warnings of what a host did not count.
@@ -198,22 +192,38 @@ const sendTimeout = 10 * time.Second
 // rollouts and statistics wait for reports. An overloaded host gets the full backoff.
 const outageRetry = 5 * time.Second
 
-// deliver sends a batch until a host answered it, one way or the other. The fence
-// of a reporter may turn against it (another process with its id, a host that
-// forgot): then it goes on under a new id, and deliver returns true.
-func (r *Reporter) deliver(b *donav1.StatsBatch) (renamed bool) {
+// delivery is how the attempts to send a batch ended.
+type delivery uint8
+
+const (
+	answered delivery = iota // a host has counted or rejected it
+	fenced                   // the hosts refuse the reporter's ID, which another process may be using
+	timeUp
+)
+
+func countItems(b *donav1.StatsBatch) uint64 {
+	return mergedExposures(b) + uint64(len(b.Calls)+len(b.Abandoned)+len(b.Exposures)+len(b.Audits))
+}
+
+// lose gives up a batch. Its calls remain in the account.
+func (r *Reporter) lose(b *donav1.StatsBatch, why error) {
+	items := countItems(b)
+	r.unanswered.Store(true)
+	r.dropped.Add(items)
+	if items > 0 || len(b.Applied)+len(b.Open) > 0 { // flag uses are best effort
+		r.cfg.Log.Warn("report lost", "items", items, "sequence", b.Sequence, "error", why)
+	}
+}
+
+// deliver sends a batch until a host has answered, or Close has no time left.
+func (r *Reporter) deliver(b *donav1.StatsBatch) delivery {
+	if r.sendCtx.Err() != nil {
+		return timeUp
+	}
 	retry := backoff.Backoff{Random: r.cfg.Random}
-	merged := mergedExposures(b)
-	items := merged + uint64(len(b.Calls)+len(b.Abandoned)+len(b.Exposures)+len(b.Audits))
+	items := countItems(b)
 	overdue := time.AfterFunc(unansweredAfter, func() { r.unanswered.Store(true) })
 	defer overdue.Stop()
-	lose := func(why error) {
-		r.unanswered.Store(true)
-		r.dropped.Add(items)
-		if items > 0 || len(b.Applied)+len(b.Open) > 0 { // flag uses are best effort
-			r.cfg.Log.Warn("report lost", "items", items, "sequence", b.Sequence, "error", why)
-		}
-	}
 	droppedBefore := r.Stats().Dropped
 	for try := 0; ; try++ {
 		ctx, cancel := context.WithTimeout(r.sendCtx, sendTimeout)
@@ -229,21 +239,19 @@ func (r *Reporter) deliver(b *donav1.StatsBatch) (renamed bool) {
 				r.told = now
 				r.cfg.Log.Warn("host dropped report items; check for a long outage, clock skew, or a deleted service or variant", "items", lost, "of", items)
 			}
-			return false
+			return answered
 		}
 		if r.sendCtx.Err() != nil {
-			lose(context.Cause(r.sendCtx))
-			return false
+			return timeUp
 		}
 		switch status.Code(err) {
 		case codes.Aborted, codes.AlreadyExists:
-			r.newID()
-			lose(err)
-			return true
+			r.lose(b, err)
+			return fenced
 		// Unauthenticated is retried: the next connection has the renewed certificate.
 		case codes.InvalidArgument, codes.PermissionDenied, codes.Unimplemented, codes.FailedPrecondition:
-			lose(err)
-			return false
+			r.lose(b, err)
+			return answered
 		case codes.Unavailable:
 			retry.Max = outageRetry
 		default:
@@ -253,13 +261,15 @@ func (r *Reporter) deliver(b *donav1.StatsBatch) (renamed bool) {
 			r.warnedFull = time.Now()
 			r.cfg.Log.Warn("dropping report items until a host accepts reports again", "dropped", dropped, "error", err)
 		}
+		if try > 0 || r.unanswered.Load() { // one quick failure is only a change of hosts
+			r.saveDuringOutage()
+		}
 		if b.Delayed { // prompt retries would multiply the load on a host that is already in trouble
 			r.await(time.Duration((0.5+r.cfg.Random()/2)*float64(maxDelay)), func() bool { return r.next.prompt || r.next.half() })
 			signal(r.due) // await may have consumed it
 		}
 		if !r.pause(retry.Next(false)) {
-			lose(context.Cause(r.sendCtx))
-			return false
+			return timeUp
 		}
 	}
 }

@@ -5,11 +5,13 @@
 // dropped and counted, except for failures. One goroutine aggregates equal items, and another
 // sends one batch at a time while the next accumulates. A batch is resent with the same
 // sequence number and content until a host responds, so that it counts once.
+//
+// Every batch has an account of all calls so far, including dropped ones, and Close sends a final
+// one. With a disk cache, a later caller delivers what this one could not.
 package report
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"math"
@@ -19,20 +21,28 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/listenerid"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
+	"github.com/dodona-project/dodona/sdk/dona/internal/cache"
 )
 
 // Config is what a Reporter works with.
 type Config struct {
 	// Send delivers a batch. try counts the attempts for this batch, so that
-	// another host can be tried. It must not keep or change the batch.
+	// another host can be tried. It must not keep the batch or change its items. It is called concurrently.
 	Send        func(ctx context.Context, try int, batch *donav1.StatsBatch) (*donav1.ReportAck, error)
 	Caller      string         // service on whose behalf calls are made, or empty
 	Interval    time.Duration  // how long a batch gathers
 	AcceptDelay bool           // a host may lengthen Interval for routine items
 	Random      func() float64 // in [0, 1), for waits
 	Log         *slog.Logger
+
+	Machine, Pod string
+	Listener     *listenerid.ID      // optional
+	Unsent       *cache.Unsent       // nil = no disk cache
+	Connected    func() bool         // whether any host is; required with Begin
+	Unfinished   func() []Unfinished // optional; called during Close, with the reporter locked
 }
 
 // Outcome says how a call went.
@@ -51,30 +61,55 @@ type Stats struct {
 
 // Reporter gathers and delivers. Safe for concurrent use.
 type Reporter struct {
-	cfg   Config
-	id    atomic.Pointer[identity]
-	rings [rings]*ring
+	cfg     Config
+	id      atomic.Pointer[identity]
+	rings   [rings]*ring
+	started time.Time
 
 	asleep atomic.Bool // the folder waits for wake
 	slow   atomic.Bool // it expects little traffic
 	wake   chan struct{}
 	hurry  chan struct{} // a ring is half full: do not wait for the tick
 
-	_        [64]byte      // all above is read by each event, what follows is written
-	dropped  atomic.Uint64 // beside what the rings lost
-	reported atomic.Uint64
-	gap      atomic.Bool // a residency decision was dropped, and no host knows yet
+	_         [64]byte      // all above is read by each event, what follows is written
+	dropped   atomic.Uint64 // beside what the rings lost
+	lostCalls atomic.Uint64 // calls among all that was dropped before it was in a batch
+	reported  atomic.Uint64
+	gap       atomic.Bool // a residency decision was dropped, and no host knows yet
 
 	mu      sync.Mutex // guards next; a caller takes it only for a failure that found its queue full
 	next    *gather
+	full    []*gather                      // older than next
+	backlog int                            // batches in the queue
+	through time.Time                      // all that was noted before it has left the rings
 	applied map[string]standing            // by service: what a host was not told yet
-	open    map[string][]*donav1.OpenCalls // by service
+	open    map[string]openList            // by service
+	ended   map[string][]*donav1.OpenCalls // by service: calls that were open, and have ended since the last batch
 	delay   delay
 	urgent  bool          // send without waiting for the interval
 	taken   time.Time     // when the last batch was made
-	unacked bool          // the batch in flight has more than flag uses
+	unacked bool          // the queue has more than flag uses
 	due     chan struct{} // something waits to be sent
 	there   chan struct{} // a host has just been heard of
+
+	rules        map[string]Rules // by service; guarded by mu, like the next two
+	bounded      int              // how many of them have boundaries
+	accountDue   bool             // send a batch even if it is empty
+	accountTimer *time.Timer
+
+	// Used only by the sender.
+	account     account
+	queue       []*queued
+	draft       *donav1.StatsBatch // names the saved copy of next, or is nil
+	savedAt     time.Time
+	warnedDisk  time.Time
+	ending      bool    // finish has begun
+	last        *gather // the final one, once ending
+	undelivered error   // the result of Close
+
+	begun    atomic.Bool
+	withheld atomic.Bool // see WithholdFinal
+	relaying sync.WaitGroup
 
 	uses       flagUses
 	problems   problems
@@ -97,14 +132,16 @@ type Reporter struct {
 // New starts a reporter. Close it.
 func New(cfg Config) *Reporter {
 	r := &Reporter{cfg: cfg, wake: make(chan struct{}, 1), hurry: make(chan struct{}, 1), next: newGather(), applied: map[string]standing{},
-		open: map[string][]*donav1.OpenCalls{},
-		due:  make(chan struct{}, 1), there: make(chan struct{}, 1), closing: make(chan struct{}), folded: make(chan struct{}), sent: make(chan struct{})}
+		open: map[string]openList{}, ended: map[string][]*donav1.OpenCalls{}, rules: map[string]Rules{}, started: time.Now(),
+		due: make(chan struct{}, 1), there: make(chan struct{}, 1), closing: make(chan struct{}), folded: make(chan struct{}), sent: make(chan struct{})}
 	for i := range r.rings {
 		r.rings[i] = &ring{}
 	}
 	r.uses.programs, r.uses.taken = map[string]*decide.Program{}, map[[2]string]*donav1.FlagUse{}
 	r.problems.byService = map[string]*donav1.RoutingProblems{}
-	r.newID()
+	r.through = r.started
+	r.account = account{id: r.newID(), started: r.started}
+	r.accountTimer = time.AfterFunc(accountEvery, r.accountOverdue)
 	r.sendCtx, r.sendCancel = context.WithCancelCause(context.Background())
 	go r.fold()
 	go r.send()
@@ -118,12 +155,13 @@ type identity struct {
 	ended context.CancelFunc
 }
 
-func (r *Reporter) newID() {
+func (r *Reporter) newID() string {
 	next := &identity{id: fmt.Sprintf("sdk-%016x%016x", rand.Uint64(), rand.Uint64())}
 	next.ctx, next.ended = context.WithCancel(context.Background())
 	if old := r.id.Swap(next); old != nil {
 		old.ended()
 	}
+	return next.id
 }
 
 // ID is the reporter id that batches carry now. The context ends when they carry
@@ -190,11 +228,26 @@ func (r *Reporter) Outcome(p *decide.Program, endpoint int32, o Outcome) {
 		r.unsuccessful(p, endpoint, o, false)
 		return
 	}
-	if e, at := r.claim(1); e != nil {
-		e.setOutcome(p, endpoint, o, false)
-		e.turn.Store(at + 1)
-		r.rouse(at)
+	e, at := r.claim(1)
+	if e == nil {
+		r.lostCalls.Add(1)
+		return
 	}
+	e.setOutcome(p, endpoint, o, false)
+	e.turn.Store(at + 1)
+	r.rouse(at)
+}
+
+// Uncounted notes a call that was sent, but whose outcome is no part of the statistics.
+func (r *Reporter) Uncounted(p *decide.Program, endpoint int32) {
+	e, at := r.claim(1)
+	if e == nil {
+		r.lostCalls.Add(1)
+		return
+	}
+	e.setUncounted(p, endpoint)
+	e.turn.Store(at + 1)
+	r.rouse(at)
 }
 
 // Abandoned records a call that its caller cancelled while waiting for the endpoint.
@@ -213,8 +266,7 @@ func (r *Reporter) unsuccessful(p *decide.Program, endpoint int32, o Outcome, ab
 	var e event
 	e.setOutcome(p, endpoint, o, abandoned)
 	r.mu.Lock()
-	r.next.prompt = true
-	r.dropped.Add(r.next.add(&e, time.Now()))
+	r.absorb(&e, time.Now())
 	r.mu.Unlock()
 	signal(r.due)
 }
@@ -222,7 +274,13 @@ func (r *Reporter) unsuccessful(p *decide.Program, endpoint int32, o Outcome, ab
 func (e *event) setOutcome(p *decide.Program, endpoint int32, o Outcome, abandoned bool) {
 	e.program, e.view, e.endpoint, e.denied = p, nil, endpoint, abandoned
 	e.success, e.latency, e.text = o.Success, microseconds(o.Latency), o.Code
+	e.reason = 0
 	e.setRoute(o.Route)
+}
+
+func (e *event) setUncounted(p *decide.Program, endpoint int32) {
+	e.setOutcome(p, endpoint, Outcome{Success: true}, false)
+	e.reason = uncountedCall
 }
 
 func microseconds(d time.Duration) uint32 {
@@ -292,34 +350,4 @@ func signal(c chan struct{}) {
 	case c <- struct{}{}:
 	default:
 	}
-}
-
-// errGaveUp ends retries when Close has no time left.
-var errGaveUp = errors.New("no host acknowledged the last report in time")
-
-// Close sends what was noted before it, until ctx ends. What is noted afterwards
-// is dropped. Flag uses alone delay it by at most closingRetry, and losing them is no error.
-func (r *Reporter) Close(ctx context.Context) error {
-	r.closeOnce.Do(func() { close(r.closing) })
-	<-r.folded
-	onlyUses := r.onlyUsesLeft()
-	if onlyUses {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, closingRetry)
-		defer cancel()
-	}
-	select {
-	case <-r.sent:
-	case <-ctx.Done():
-		r.sendCancel(errGaveUp)
-		<-r.sent
-	}
-	defer r.sendCancel(nil)
-	r.mu.Lock()
-	left := r.next.items()
-	r.mu.Unlock()
-	if !onlyUses && (left > 0 || errors.Is(context.Cause(r.sendCtx), errGaveUp)) {
-		return fmt.Errorf("report: %w", errGaveUp)
-	}
-	return nil
 }

@@ -21,15 +21,18 @@ type event struct {
 	endpoint int32
 	flag     int32  // of a decision
 	latency  uint32 // of an outcome, microseconds
-	reason   uint8
-	denied   bool // of a decision; for an outcome, abandoned
+	reason   uint8  // of a decision; for an outcome, 0 or uncountedCall
+	denied   bool   // of a decision; for an outcome, abandoned
 	success  bool
 	unitLen  int8 // bytes in unit; -1 = unit holds a digest
 
 	unit [maxInlineUnit]byte
 }
 
-const maxInlineUnit = 64
+const (
+	maxInlineUnit = 64
+	uncountedCall = 1
+)
 
 // setUnit keeps a unit without keeping the caller's memory: a short one as it is,
 // to be hashed later, a long one hashed at once.
@@ -112,6 +115,16 @@ func (r *ring) release(e *event) {
 	if r.read++; r.read%freeEvery == 0 {
 		r.freed.Store(r.read)
 	}
+}
+
+// ringsEmpty reports whether every claimed slot has been read. The caller holds r.mu.
+func (r *Reporter) ringsEmpty() bool {
+	for _, q := range r.rings {
+		if q.read != q.write.Load() {
+			return false
+		}
+	}
+	return true
 }
 
 // Writers spread over several rings, so that two rarely meet.

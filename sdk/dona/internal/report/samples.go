@@ -39,15 +39,16 @@ type sampledCall struct {
 }
 
 // Sampled is Outcome for a call with a sample. If the batch is full, the call is
-// reported without the sample.
-func (r *Reporter) Sampled(p *decide.Program, endpoint int32, o Outcome, s Sample) {
-	added := r.addSample(sampledCall{Sample: s, callKey: callKey{
+// reported without the sample, or not at all if it is uncounted.
+func (r *Reporter) Sampled(p *decide.Program, endpoint int32, o Outcome, s Sample) (added bool) {
+	added = r.addSample(sampledCall{Sample: s, callKey: callKey{
 		program: p, endpoint: endpoint, success: o.Success, latency: round(uint64(microseconds(o.Latency))),
 		second: time.Now().Unix(), code: clean(o.Code, maxCode), route: o.Route,
 	}})
 	if !added && !s.Uncounted {
 		r.Outcome(p, endpoint, o)
 	}
+	return added
 }
 
 // addSample waits for the batch, which is only ever locked for work in memory. Few calls have a

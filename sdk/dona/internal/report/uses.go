@@ -63,5 +63,5 @@ func (r *Reporter) takeUses() (batch []*donav1.FlagUse) {
 func (r *Reporter) onlyUsesLeft() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return !r.unacked && r.next.items()+len(r.applied)+len(r.open) == 0
+	return !r.unacked && r.next.items()+len(r.full)+len(r.applied)+len(r.open)+len(r.ended) == 0
 }
