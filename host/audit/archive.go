@@ -76,13 +76,25 @@ func (r *Retention) nextSegment(ctx context.Context, job *archiving) (lines [][]
 				return errStop
 			}
 		}
-		if more = len(lines) == segmentEntries || size >= segmentBytes; more || line.Seq == head {
+		isFull := len(lines) == segmentEntries || size >= segmentBytes
+		if more = isFull || r.spansTooLong(job.chain, lines, line.Payload); more || line.Seq == head {
 			return errStop
 		}
 		lines, size = append(lines, line.Payload), size+entrySize(line.Payload)
 		return nil
 	})
 	return lines, size, more, err
+}
+
+// spansTooLong reports whether a total must begin another segment. The totals of a year can become
+// due together, and a segment expires only with its newest entry.
+func (r *Retention) spansTooLong(chain string, lines [][]byte, next []byte) bool {
+	if chain != TotalsChain || len(lines) == 0 {
+		return false
+	}
+	_, firstMS, _ := verifiedPeriod(lines[0])
+	_, nextMS, _ := verifiedPeriod(next)
+	return nextMS-firstMS > max(r.o.Keep/slack, 24*time.Hour).Milliseconds()
 }
 
 // archiveSegment syncs the files before it trims the log, so a crash loses nothing.

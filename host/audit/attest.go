@@ -214,7 +214,7 @@ func (a *Attester) read(ctx context.Context, run *run) (r *attest.Report, newest
 		return nil, newest, err
 	}
 	switch {
-	case r.Head.Seq == 0 && q.Chain != HostChain && q.Chain != PoolChain:
+	case r.Head.Seq == 0 && !isClusterChain(q.Chain):
 		return nil, newest, refusal.New(refusal.NotFound, "service %s not found", limits.Quote(q.Chain))
 	case q.FromSeq > r.Head.Seq+1:
 		return nil, newest, refusal.New(refusal.Precondition, "from_seq %d is out of range: the chain of %s ends at entry %d", q.FromSeq, q.Chain, r.Head.Seq)
@@ -240,6 +240,17 @@ func (a *Attester) read(ctx context.Context, run *run) (r *attest.Report, newest
 		}
 		if err := a.Archive.feed(ctx, cov.segments, run); err != nil {
 			return nil, newest, err
+		}
+		if cov.final && !run.full {
+			if run.reachesStore, err = a.storeHasLateEntry(ctx, run, r.Head.Seq); err != nil {
+				return nil, newest, err
+			}
+		}
+		if cov.final && run.reachesStore { // the run needs the segments in between
+			again := newRun(q)
+			again.reachesStore = true
+			*run = *again
+			return a.read(ctx, run)
 		}
 	}
 	if !run.full && !cov.final {
@@ -280,9 +291,10 @@ type run struct {
 	within  int  // how many entries up to the last that is in range
 	full    bool // and there is more in range than fits
 
-	firstStored uint64            // earlier entries are archived
-	evidence    map[string][]byte // of archived entries, by hash
-	omitted     string
+	reachesStore bool              // a stored entry is in range, although later segments are not
+	firstStored  uint64            // earlier entries are archived
+	evidence     map[string][]byte // of archived entries, by hash
+	omitted      string
 }
 
 func newRun(q Question) *run {
@@ -370,9 +382,12 @@ func (a *Attester) issue(ctx context.Context, actor string, r *attest.Report, to
 			// Any hard write makes durable what was written before it.
 			return store.Save(tx, headKey(r.Service), &head)
 		}
-		return a.Log.Append(tx, r.Service, Entry{Kind: "attestation.issued", Actor: actor, Detail: map[string]string{
-			"first_seq": number(r.FirstSeq), "last_seq": number(r.LastSeq),
-		}})
+		issued := Entry{Kind: "attestation.issued", Actor: actor, Detail: map[string]string{"first_seq": number(r.FirstSeq), "last_seq": number(r.LastSeq)}}
+		if r.Service == TotalsChain { // a recent entry among old totals would keep them from expiring
+			issued.Detail["chain"] = TotalsChain
+			return a.Log.Append(tx, HostChain, issued)
+		}
+		return a.Log.Append(tx, r.Service, issued)
 	})
 }
 

@@ -48,7 +48,8 @@ func (r *Retention) cover(ctx context.Context, c catalog, run *run) (cov coverag
 	} else if seq > 0 {
 		omit(seq, c.expired.Hash(), "")
 	}
-	for n := len(wanted); n > 0 && !wanted[n-1].uncataloged && wanted[n-1].minMS > run.toMS; n-- {
+	isLater := func(s segment) bool { return !s.uncataloged && s.minMS > run.toMS }
+	for n := len(wanted); n > 0 && isLater(wanted[n-1]) && !run.reachesStore; n-- {
 		wanted, cov.final = wanted[:n-1], true
 	}
 	files, err := r.dir(chain).list()
@@ -87,6 +88,19 @@ func (r *Retention) cover(ctx context.Context, c catalog, run *run) (cov coverag
 	}
 	slices.Reverse(cov.segments)
 	return cov, nil
+}
+
+// storeHasLateEntry reports whether a stored entry concerns a range that ended before the newest
+// segment. A late count or loss does.
+func (a *Attester) storeHasLateEntry(ctx context.Context, run *run, head uint64) (found bool, err error) {
+	err = a.Log.eachStored(ctx, a.Store, run.q.Chain, run.firstStored, head, func(line store.LogEntry) error {
+		from, to, err := verifiedPeriod(line.Payload)
+		if found = err != nil || from <= run.toMS && to >= run.fromMS; found { // the run rejects a corrupt entry
+			return errStop
+		}
+		return nil
+	})
+	return found, err
 }
 
 // feed adds archived entries to a run until it is full.

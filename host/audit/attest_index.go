@@ -4,16 +4,21 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
-	"errors"
+	"math"
 	"slices"
+	"time"
+
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/attestindex"
+	"github.com/dodona-project/dodona/internal/residency"
 	"github.com/dodona-project/dodona/sdk/attest"
 )
 
 // SignIndex completes and signs an index that has its nonce and its period. It chains pending
-// counts first. services lists the services that exist, and rules sets the regions and exceptions.
+// counts and sums the chains first. services lists the services that exist, and rules sets the
+// regions and exceptions.
 func (a *Attester) SignIndex(ctx context.Context, x attestindex.Index, services func(store.ReadTx) ([]string, error), rules func(store.ReadTx, *attestindex.Index) error) (index, signature []byte, err error) {
 	q := Question{Chain: HostChain, FromUnix: x.Asked.FromUnix, ToUnix: x.Asked.ToUnix, Nonce: x.Nonce}
 	if err := q.Check(); err != nil {
@@ -22,7 +27,7 @@ func (a *Attester) SignIndex(ctx context.Context, x attestindex.Index, services 
 	x.TrustDomain, x.KeyID = a.Log.trustDomain, a.Signer.KeyID()
 	var existing []string
 	// The time comes first, so that the heads include everything from before it.
-	if err := a.Store.View(ctx, func(tx store.ReadTx) (err error) {
+	if err := view(ctx, a.Store, func(tx store.ReadTx) (err error) {
 		x.IssuedMS = tx.Now().UnixMilli()
 		existing, err = services(tx)
 		return err
@@ -35,23 +40,31 @@ func (a *Attester) SignIndex(ctx context.Context, x attestindex.Index, services 
 			return nil, nil, err
 		}
 	}
-	if err := a.Log.Summarize(ctx, a.Store, ""); err != nil {
+	if err := persistently(ctx, func() error { return a.Log.Summarize(ctx, a.Store, "") }); err != nil {
 		return nil, nil, err
 	}
-	names, err := Chains(ctx, a.Store, services)
-	if err != nil {
+	a.sumToHeads(ctx)
+	var names []string
+	if err := persistently(ctx, func() (err error) { names, err = Chains(ctx, a.Store, services); return err }); err != nil {
 		return nil, nil, err
 	}
+	names = slices.DeleteFunc(names, func(name string) bool { return name == TotalsChain })
+	var totalsSeq uint64 // that the cursors count on
 	for some := range slices.Chunk(names, chainsPerView) {
 		var chains []attestindex.Chain
-		if err := a.Store.View(ctx, func(tx store.ReadTx) (failed error) {
+		if err := view(ctx, a.Store, func(tx store.ReadTx) (failed error) {
 			chains = nil
 			for _, name := range some { // continuing after an error lets Redis fetch them in one round trip
 				chain, err := a.Log.indexed(tx, name, q.FromUnix*1000)
 				_, exists := slices.BinarySearch(existing, name)
-				chain.Deleted = !exists && name != HostChain && name != PoolChain
+				chain.Deleted = !exists && !isClusterChain(name)
 				if name == HostChain { // a verifier goes back from this head to the earlier rules
 					err = cmp.Or(err, rules(tx, &x))
+				}
+				if cursor, cursorErr := loadCursor(tx, name, chain.Seq); cursorErr == nil {
+					chain.SummedSeq, totalsSeq = cursor.LastSeq, max(totalsSeq, cursor.TotalsSeq)
+				} else if !isCorrupt(cursorErr) {
+					err = cmp.Or(err, cursorErr)
 				}
 				if chain.Seq > 0 {
 					chains = append(chains, chain)
@@ -64,6 +77,9 @@ func (a *Attester) SignIndex(ctx context.Context, x attestindex.Index, services 
 		}
 		x.Chains = append(x.Chains, chains...)
 	}
+	if err := a.indexTotals(ctx, &x, totalsSeq); err != nil {
+		return nil, nil, err
+	}
 	if err := a.persist(ctx, x.Chains); err != nil {
 		return nil, nil, err
 	}
@@ -73,12 +89,52 @@ func (a *Attester) SignIndex(ctx context.Context, x attestindex.Index, services 
 	return index, a.Signer.sign(index), nil
 }
 
+// sumToHeads sums as much as it can in a short time. A client fetches the rest as minutes.
+func (a *Attester) sumToHeads(ctx context.Context) {
+	if a.Archive == nil {
+		return
+	}
+	budget := sumTime
+	if deadline, ok := ctx.Deadline(); ok {
+		budget = min(budget, time.Until(deadline)/3)
+	}
+	job := &summing{beforeMS: math.MaxInt64, deadline: time.Now().Add(budget), patience: forever}
+	if err := a.Archive.Totals().sum(ctx, job); err != nil {
+		a.Archive.o.Logger.Warn("cannot sum audit entries for an index; the client will fetch them", "error", err)
+	}
+}
+
+// indexTotals lists the chain of totals. It runs after the cursors were read, so the head includes
+// every total that they count on. If the totals are corrupt, the index relies on none.
+func (a *Attester) indexTotals(ctx context.Context, x *attestindex.Index, neededSeq uint64) error {
+	var totals attestindex.Chain
+	err := view(ctx, a.Store, func(tx store.ReadTx) (err error) {
+		totals, err = a.Log.indexed(tx, TotalsChain, x.Asked.FromUnix*1000)
+		return err
+	})
+	if err != nil && !isCorrupt(err) {
+		return err
+	}
+	isIntact, _ := a.Log.admit(TotalsChain, residency.KindTotalFlows)
+	if err == nil && isIntact && totals.Seq >= max(neededSeq, 1) {
+		x.Totals = &totals
+	}
+	for i := range x.Chains {
+		if c := &x.Chains[i]; x.Totals == nil {
+			c.SummedSeq = 0
+		} else if !isSummed(c.Name) {
+			c.SummedSeq = c.Seq
+		}
+	}
+	return nil
+}
+
 // persist makes the heads durable, as any durable write does for everything before it.
 func (a *Attester) persist(ctx context.Context, chains []attestindex.Chain) error {
 	if len(chains) == 0 {
 		return nil
 	}
-	return a.Store.Update(ctx, store.Hard, func(tx store.Tx) error {
+	return update(ctx, a.Store, func(tx store.Tx) error {
 		head, err := loadHead(tx, chains[0].Name)
 		if err != nil || head.Seq == 0 {
 			return err
@@ -91,6 +147,10 @@ func (a *Attester) persist(ctx context.Context, chains []attestindex.Chain) erro
 func (l *Log) indexed(tx store.ReadTx, name string, fromMS int64) (attestindex.Chain, error) {
 	head, err := loadHead(tx, name)
 	chain := attestindex.Chain{Name: name, Seq: head.Seq, Hash: hex.EncodeToString(head.Hash)}
+	var expired statev1.ChainSegments
+	if _, expiredErr := store.Load(tx, expiredKey(name), &expired); !isCorrupt(expiredErr) {
+		chain.ExpiredSeq, chain.ExpiredMS, err = expired.LastSeq, expired.MaxMs, cmp.Or(err, expiredErr)
+	}
 	switch {
 	case err != nil, fromMS == 0:
 	case head.TimeMs < fromMS:
@@ -98,7 +158,7 @@ func (l *Log) indexed(tx store.ReadTx, name string, fromMS int64) (attestindex.C
 	default:
 		chain.BeforeSeq, err = l.archivedBefore(tx, name, fromMS)
 	}
-	if errors.Is(err, store.ErrDamaged) || errors.Is(err, ErrBroken) {
+	if isCorrupt(err) {
 		err = damaged(err)
 	}
 	return chain, err
@@ -113,6 +173,11 @@ func (l *Log) archivedBefore(tx store.ReadTx, chain string, fromMS int64) (seq u
 	c, err := l.catalog(tx, chain)
 	if err != nil {
 		return 0, err
+	}
+	if c.expiredMS >= fromMS {
+		return 0, nil
+	} else if c.expiredMS > 0 {
+		seq = c.expired.Seq()
 	}
 	for _, s := range c.segments {
 		if s.uncataloged {

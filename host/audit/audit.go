@@ -26,6 +26,8 @@ import (
 const (
 	HostChain = attest.HostChain // plugins, identities, the clock
 	PoolChain = attest.PoolChain // the egress plane
+	// TotalsChain sums what the others record about boundaries; see [Totals].
+	TotalsChain = attest.TotalsChain
 )
 
 const (

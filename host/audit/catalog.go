@@ -58,8 +58,9 @@ func (s segment) save(tx store.Tx, chain string) error {
 
 // catalog is the archive of one chain at one revision.
 type catalog struct {
-	expired  attest.Chain // after the last deleted entry
-	segments []segment    // from there to the first stored entry, without gaps
+	expired   attest.Chain // after the last deleted entry
+	expiredMS int64        // the latest time that the deleted entries concern; 0 if unknown
+	segments  []segment    // from there to the first stored entry, without gaps
 }
 
 func (l *Log) catalog(tx store.ReadTx, chain string) (c catalog, err error) {
@@ -77,6 +78,7 @@ func (l *Log) catalog(tx store.ReadTx, chain string) (c catalog, err error) {
 	c.expired = *attest.NewChain(l.trustDomain, chain)
 	if len(expired.LastHash) == sha256.Size {
 		c.expired = *attest.ChainAfter(chain, expired.LastSeq, [32]byte(expired.LastHash))
+		c.expiredMS = expired.MaxMs
 	}
 	next := c.expired.Seq() + 1
 	fill := func(last uint64, hash [32]byte) {
@@ -105,7 +107,8 @@ func (l *Log) catalog(tx store.ReadTx, chain string) (c catalog, err error) {
 }
 
 // period returns the time that an entry covers. A summary covers the time from its
-// first report until it was chained.
+// first report until it was chained. A total covers the time of the entries that it sums,
+// however much later it was written.
 func period(line []byte) (fromMS, toMS int64, err error) {
 	if _, err := attest.ParseEntry(line); err != nil {
 		return 0, 0, err
@@ -121,14 +124,22 @@ func verifiedPeriod(line []byte) (fromMS, toMS int64, err error) {
 	if toMS, err = strconv.ParseInt(string(digits), 10, 64); err != nil {
 		return 0, 0, err
 	}
-	// The quote is so frequent that searching for it is slow.
-	if before, rest, found := bytes.Cut(rest, []byte(`from_ms":"`)); found && bytes.HasSuffix(before, []byte(`"`)) {
+	if bytes.HasPrefix(rest, []byte(`"service":"`+TotalsChain+`"`)) {
+		toMS = detailTime(rest, `to_ms":"`, toMS)
+	}
+	return min(detailTime(rest, `from_ms":"`, toMS), toMS), toMS, nil
+}
+
+// detailTime returns the time after a key. The key lacks its opening quote, which is so frequent
+// that searching for it is slow.
+func detailTime(line []byte, key string, otherwise int64) int64 {
+	if before, rest, found := bytes.Cut(line, []byte(key)); found && bytes.HasSuffix(before, []byte(`"`)) {
 		digits, _, _ := bytes.Cut(rest, []byte(`"`))
-		if from, err := strconv.ParseInt(string(digits), 10, 64); err == nil {
-			return min(from, toMS), toMS, nil
+		if ms, err := strconv.ParseInt(string(digits), 10, 64); err == nil {
+			return ms
 		}
 	}
-	return toMS, toMS, nil
+	return otherwise
 }
 
 // describe verifies that lines, which must not be empty, are consecutive entries.

@@ -28,7 +28,7 @@ func Chains(ctx context.Context, st store.Store, services func(store.ReadTx) ([]
 			return nil, err
 		}
 	}
-	chains = append([]string{HostChain, PoolChain}, chains...)
+	chains = append([]string{HostChain, PoolChain, TotalsChain}, chains...)
 	for _, log := range logs {
 		if chain, ok := strings.CutPrefix(log, logName("")); ok && limits.Service(chain) == nil {
 			chains = append(chains, chain)
@@ -41,9 +41,14 @@ func Chains(ctx context.Context, st store.Store, services func(store.ReadTx) ([]
 // chainsPerView bounds a transaction that reads a few records of many chains.
 const chainsPerView = 200
 
+// isClusterChain reports whether a chain belongs to no service.
+func isClusterChain(chain string) bool {
+	return chain == HostChain || chain == PoolChain || chain == TotalsChain
+}
+
 func checkChain(field, chain string) error {
-	if err := limits.Service(chain); err != nil && chain != HostChain && chain != PoolChain {
-		return refusal.Field(field, "%v; %s and %s are also accepted", err, HostChain, PoolChain)
+	if err := limits.Service(chain); err != nil && !isClusterChain(chain) {
+		return refusal.Field(field, "%v; %s, %s and %s are also accepted", err, TotalsChain, HostChain, PoolChain)
 	}
 	return nil
 }

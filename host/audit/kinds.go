@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/residency"
 )
 
 var (
@@ -74,7 +75,7 @@ var kinds = func() map[string][]string {
 		"store.adopt":        "reason found generation from_ms to_ms",
 		"store.release":      "reason generation",
 		"store.replicas":     "from to",
-		"attestation.issued": "first_seq last_seq",
+		"attestation.issued": "chain first_seq last_seq",
 		"artifact.register":  "id version digest",
 		"release.create":     "id number artifact_id variant",
 		"artifact.delete":    "id version digest reason",
@@ -106,6 +107,11 @@ var kinds = func() map[string][]string {
 	} {
 		m[kind] = strings.Fields(keys)
 	}
+	total := strings.Fields(residency.TotalKeys)
+	m[residency.KindTotalFlows] = slices.Concat(total, m[residency.KindFlow])
+	m[residency.KindTotalGaps] = slices.Concat(total, m[residency.KindGap])
+	m[residency.KindTotalChange] = slices.Concat(total, strings.Fields(residency.ChangeKeys),
+		m[residency.KindRegionSet], m[residency.KindRegionDelete], m[residency.KindException], m[residency.KindForget])
 	return m
 }()
 
@@ -117,8 +123,11 @@ func check(chain string, e Entry) error {
 	if !known {
 		return refuse("unknown kind")
 	}
-	if chain != HostChain && chain != PoolChain && limits.Service(chain) != nil {
-		return refuse("the chain is neither a service nor @host or @pool")
+	if !isClusterChain(chain) && limits.Service(chain) != nil {
+		return refuse("the chain is neither a service nor @host, @pool or @totals")
+	}
+	if strings.HasPrefix(e.Kind, "total.") != (chain == TotalsChain) {
+		return refuse("@totals has all totals, and nothing else")
 	}
 	if e.Actor == "" || !utf8.ValidString(e.Actor) {
 		return refuse("the actor is empty or not valid UTF-8")

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/hex"
 	"errors"
+	"math"
 	"slices"
 	"time"
 
@@ -26,29 +27,40 @@ const (
 )
 
 // Prune archives the entries of a chain, or of all chains if it is empty, that are at
-// least age old. With remove it also deletes the segments that contain no newer entry.
+// least age old. With remove it also deletes the segments that contain no newer entry,
+// after summing them.
 func (r *Retention) Prune(ctx context.Context, actor, chain string, age time.Duration, remove bool) (p Pruned, err error) {
 	if err := checkChain("service", cmp.Or(chain, HostChain)); err != nil {
 		return p, err
 	}
-	chains, now, err := r.measure(ctx)
+	deadline := time.Now().Add(pruneTime)
+	now, _, err := r.Totals().needed(ctx)
+	if err != nil {
+		return p, err
+	}
+	beforeMS := now.Add(-age).UnixMilli() + 1
+	if remove {
+		if p.More, err = r.sumBeforeDeleting(ctx, &summing{only: chain, beforeMS: beforeMS, deadline: deadline}); err != nil || p.More {
+			return p, err
+		}
+	}
+	chains, _, err := r.measure(ctx)
 	if err != nil {
 		return p, err
 	}
 	chains = slices.DeleteFunc(chains, func(c chainSize) bool { return chain != "" && c.name != chain })
-	if len(chains) == 0 && !slices.Contains([]string{"", HostChain, PoolChain}, chain) {
+	if len(chains) == 0 && chain != "" && !isClusterChain(chain) {
 		return p, refusal.New(refusal.NotFound, "service %s has no readable audit chain", chain)
 	}
 	// Largest first, so that repeated calls get to the chains that this one does not.
 	slices.SortStableFunc(chains, func(a, b chainSize) int { return cmp.Compare(b.bytes, a.bytes) })
-	deadline := time.Now().Add(pruneTime)
 	var failed error
 	for _, c := range chains {
-		job := &archiving{chain: c.name, beforeMS: now.Add(-age).UnixMilli() + 1, deadline: deadline}
+		job := &archiving{chain: c.name, beforeMS: beforeMS, deadline: deadline}
 		err := r.archive(ctx, job)
 		p.Archived += job.movedEntries
 		if remove { // also after a failure: deleting may be what frees the disk
-			deleted, expireErr := r.expire(ctx, actor, c.name, job.beforeMS)
+			deleted, expireErr := r.expire(ctx, actor, c.name, job.beforeMS, allEntries)
 			if err != nil && !storeFailure(err) && expireErr == nil {
 				var discarded uint64
 				discarded, err = r.discard(ctx, actor, job)
@@ -70,6 +82,32 @@ func (r *Retention) Prune(ctx context.Context, actor, chain string, age time.Dur
 	return p, nil
 }
 
+// sumBeforeDeleting fails only if another attempt may succeed. An admin must be able to free a full
+// disk and to give up corrupt entries, even at the price of a gap.
+func (r *Retention) sumBeforeDeleting(ctx context.Context, job *summing) (more bool, err error) {
+	err = r.Totals().sum(store.WithPriority(ctx, store.Critical), job)
+	if storeFailure(err) && !errors.Is(err, store.ErrFull) {
+		return false, err
+	}
+	if err != nil {
+		r.o.Logger.Warn("deleting audit entries that cannot be summed; the daily totals will have a gap", "error", err)
+	}
+	return job.unfinished && err == nil, nil
+}
+
+// An expirable returns the last entry of a chain that may be deleted.
+type expirable func(tx store.ReadTx, chain string) (uint64, error)
+
+func allEntries(store.ReadTx, string) (uint64, error) { return math.MaxUint64, nil }
+
+func onlySummed(tx store.ReadTx, chain string) (uint64, error) {
+	if needed, err := hasTotals(tx); err != nil || !needed || !isSummed(chain) {
+		return math.MaxUint64, err
+	}
+	cursor, err := loadCursor(tx, chain, math.MaxUint64)
+	return cursor.LastSeq, err
+}
+
 // discard deletes the entries that a job failed to archive, without writing a file.
 func (r *Retention) discard(ctx context.Context, actor string, failed *archiving) (deleted uint64, err error) {
 	job := &archiving{chain: failed.chain, beforeMS: failed.beforeMS, deadline: failed.deadline}
@@ -89,10 +127,16 @@ func (r *Retention) discard(ctx context.Context, actor string, failed *archiving
 
 // expire deletes the leading segments whose entries are all from before beforeMS. Other
 // hosts delete their copies when they sync.
-func (r *Retention) expire(ctx context.Context, actor, chain string, beforeMS int64) (deleted uint64, err error) {
+func (r *Retention) expire(ctx context.Context, actor, chain string, beforeMS int64, limit expirable) (deleted uint64, err error) {
 	for {
-		c, err := r.catalog(ctx, chain)
-		if err != nil {
+		var c catalog
+		var through uint64
+		if err := r.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
+			if through, err = limit(tx, chain); err == nil {
+				c, err = r.o.Log.catalog(tx, chain)
+			}
+			return err
+		}); err != nil {
 			return deleted, err
 		}
 		var due []segment
@@ -100,7 +144,7 @@ func (r *Retention) expire(ctx context.Context, actor, chain string, beforeMS in
 			if s.uncataloged {
 				continue // its age is unknown, but it is older than the next segment
 			}
-			if s.maxMS >= beforeMS {
+			if s.maxMS >= beforeMS || s.last > through {
 				break
 			}
 			due = c.segments[:i+1]
@@ -148,7 +192,9 @@ func (l *Log) expire(tx store.Tx, actor, chain string, due []segment) error {
 	if len(c.segments) < len(due) || !slices.Equal(c.segments[:len(due)], due) {
 		return errMoved
 	}
+	maxMS := c.expiredMS
 	for _, s := range due {
+		maxMS = max(maxMS, s.maxMS)
 		if err := tx.IndexDelete(catalogKey(chain), s.member()); err != nil {
 			return err
 		}
@@ -156,7 +202,7 @@ func (l *Log) expire(tx store.Tx, actor, chain string, due []segment) error {
 	end := due[len(due)-1]
 	if err := errors.Join(
 		tx.Put(catalogKey(chain), []byte{1}),
-		store.Save(tx, expiredKey(chain), &statev1.ChainSegments{LastSeq: end.last, LastHash: end.hash[:]}),
+		store.Save(tx, expiredKey(chain), &statev1.ChainSegments{LastSeq: end.last, LastHash: end.hash[:], MaxMs: maxMS}),
 	); err != nil {
 		return err
 	}

@@ -126,6 +126,11 @@ func (r *Retention) move(ctx context.Context, byAge bool) error {
 	if err != nil {
 		return err
 	}
+	var failed error
+	if byAge && r.o.ExpireAfter > 0 { // entries expire only after they are summed
+		due := &summing{beforeMS: now.Add(-r.o.ExpireAfter).UnixMilli(), deadline: time.Now().Add(sumTime), patience: forever}
+		failed = r.Totals().sum(ctx, due)
+	}
 	var total, excess uint64
 	for _, c := range chains {
 		total += c.bytes
@@ -136,7 +141,6 @@ func (r *Retention) move(ctx context.Context, byAge bool) error {
 	}
 	// Taking the excess from the largest chains makes few, large segments.
 	slices.SortStableFunc(chains, func(a, b chainSize) int { return cmp.Compare(b.bytes, a.bytes) })
-	var failed error
 	for _, c := range chains {
 		job := &archiving{chain: c.name, bytes: min(excess, c.bytes)}
 		if c.bytes >= minChainBytes && r.lowOnSpace() {
@@ -172,12 +176,15 @@ func (r *Retention) moveChain(ctx context.Context, c chainSize, job *archiving, 
 			}
 		}
 	}
+	if c.archived == 0 && job.movedEntries == 0 {
+		return nil
+	}
 	return r.expireDue(ctx, c.name, now, byAge)
 }
 
 func (r *Retention) expireDue(ctx context.Context, chain string, now time.Time, byAge bool) (err error) {
 	if byAge && r.o.ExpireAfter > 0 {
-		_, err = r.expire(ctx, "host:"+r.o.HostID, chain, now.Add(-r.o.ExpireAfter).UnixMilli())
+		_, err = r.expire(ctx, "host:"+r.o.HostID, chain, now.Add(-r.o.ExpireAfter).UnixMilli(), onlySummed)
 	}
 	return err
 }

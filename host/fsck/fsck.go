@@ -184,6 +184,11 @@ func (r *Report) chain(ctx context.Context, st store.Store, log *audit.Log, chai
 		}
 		v = next
 	}
+	if err := st.View(ctx, func(tx store.ReadTx) error { return log.CheckCursor(tx, chain) }); errors.Is(err, store.ErrDamaged) {
+		r.problem("%v; a running host repairs it from %s", err, audit.TotalsChain)
+	} else if err != nil {
+		return err
+	}
 	if v.Seq() > 0 {
 		hash := v.Hash()
 		r.Chains = append(r.Chains, Chain{Name: chain, Entries: v.Seq(), Head: hex.EncodeToString(hash[:])})

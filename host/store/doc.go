@@ -30,6 +30,7 @@ package store
 //   - audit-archive/<chain> (one byte): written by the host that archives. The index of that
 //     name has one member per segment, scored by its last sequence number: first number,
 //     previous hash, last hash, earliest and latest time, evidence count and host.
+//   - audit/<chain>/summed (ChainSummed): written with each range that the daily totals cover.
 //
 // Best-effort records:
 //

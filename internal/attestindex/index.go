@@ -55,6 +55,8 @@ type Chain struct {
 	// SummedSeq is the entry up to which the chain @totals, as far as the index lists it, stands for
 	// this chain, or 0. A total whose range ends after it was appended concurrently, and does not count.
 	SummedSeq uint64 `json:"summed_seq,omitempty"`
+	// ExpiredSeq is the last entry that was deleted, or 0.
+	ExpiredSeq uint64 `json:"expired_seq,omitempty"`
 	// ExpiredMS is the latest time that the chain's deleted entries concern, or 0 if there is none or
 	// the time is unknown.
 	ExpiredMS int64 `json:"expired_ms,omitempty"`

@@ -204,6 +204,7 @@ type ChainSegments struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	LastSeq       uint64                 `protobuf:"varint,1,opt,name=last_seq,json=lastSeq,proto3" json:"last_seq,omitempty"`
 	LastHash      []byte                 `protobuf:"bytes,2,opt,name=last_hash,json=lastHash,proto3" json:"last_hash,omitempty"` // SHA-256 of that entry's line
+	MaxMs         int64                  `protobuf:"varint,3,opt,name=max_ms,json=maxMs,proto3" json:"max_ms,omitempty"`         // for expired entries, the latest time that they concern; 0 = unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -252,6 +253,75 @@ func (x *ChainSegments) GetLastHash() []byte {
 	return nil
 }
 
+func (x *ChainSegments) GetMaxMs() int64 {
+	if x != nil {
+		return x.MaxMs
+	}
+	return 0
+}
+
+// audit/<chain>/summed: how far the chain @totals stands for this chain. It is written in the
+// transaction that appends a total.
+type ChainSummed struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	LastSeq        uint64                 `protobuf:"varint,1,opt,name=last_seq,json=lastSeq,proto3" json:"last_seq,omitempty"`
+	TotalsSeq      uint64                 `protobuf:"varint,2,opt,name=totals_seq,json=totalsSeq,proto3" json:"totals_seq,omitempty"`                  // no later entry of @totals names this chain
+	WaitingSinceMs int64                  `protobuf:"varint,3,opt,name=waiting_since_ms,json=waitingSinceMs,proto3" json:"waiting_since_ms,omitempty"` // when the next entries were first found unreadable; 0 = never
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *ChainSummed) Reset() {
+	*x = ChainSummed{}
+	mi := &file_state_v1_audit_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChainSummed) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChainSummed) ProtoMessage() {}
+
+func (x *ChainSummed) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_audit_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChainSummed.ProtoReflect.Descriptor instead.
+func (*ChainSummed) Descriptor() ([]byte, []int) {
+	return file_state_v1_audit_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ChainSummed) GetLastSeq() uint64 {
+	if x != nil {
+		return x.LastSeq
+	}
+	return 0
+}
+
+func (x *ChainSummed) GetTotalsSeq() uint64 {
+	if x != nil {
+		return x.TotalsSeq
+	}
+	return 0
+}
+
+func (x *ChainSummed) GetWaitingSinceMs() int64 {
+	if x != nil {
+		return x.WaitingSinceMs
+	}
+	return 0
+}
+
 // audit/<chain>/pending/<host>: counts that one host has acknowledged and that are not
 // chained yet. Index audit/pending, member "<chain> <host>", score first_ms.
 type PendingCounts struct {
@@ -265,7 +335,7 @@ type PendingCounts struct {
 
 func (x *PendingCounts) Reset() {
 	*x = PendingCounts{}
-	mi := &file_state_v1_audit_proto_msgTypes[4]
+	mi := &file_state_v1_audit_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -277,7 +347,7 @@ func (x *PendingCounts) String() string {
 func (*PendingCounts) ProtoMessage() {}
 
 func (x *PendingCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_audit_proto_msgTypes[4]
+	mi := &file_state_v1_audit_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -290,7 +360,7 @@ func (x *PendingCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingCounts.ProtoReflect.Descriptor instead.
 func (*PendingCounts) Descriptor() ([]byte, []int) {
-	return file_state_v1_audit_proto_rawDescGZIP(), []int{4}
+	return file_state_v1_audit_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PendingCounts) GetFirstMs() int64 {
@@ -333,7 +403,7 @@ type PendingCount struct {
 
 func (x *PendingCount) Reset() {
 	*x = PendingCount{}
-	mi := &file_state_v1_audit_proto_msgTypes[5]
+	mi := &file_state_v1_audit_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -345,7 +415,7 @@ func (x *PendingCount) String() string {
 func (*PendingCount) ProtoMessage() {}
 
 func (x *PendingCount) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_audit_proto_msgTypes[5]
+	mi := &file_state_v1_audit_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -358,7 +428,7 @@ func (x *PendingCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingCount.ProtoReflect.Descriptor instead.
 func (*PendingCount) Descriptor() ([]byte, []int) {
-	return file_state_v1_audit_proto_rawDescGZIP(), []int{5}
+	return file_state_v1_audit_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PendingCount) GetKey() string {
@@ -447,10 +517,16 @@ const file_state_v1_audit_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\"'\n" +
 	"\x0eAttestationKey\x12\x15\n" +
-	"\x06key_id\x18\x01 \x01(\tR\x05keyId\"G\n" +
+	"\x06key_id\x18\x01 \x01(\tR\x05keyId\"^\n" +
 	"\rChainSegments\x12\x19\n" +
 	"\blast_seq\x18\x01 \x01(\x04R\alastSeq\x12\x1b\n" +
-	"\tlast_hash\x18\x02 \x01(\fR\blastHash\"s\n" +
+	"\tlast_hash\x18\x02 \x01(\fR\blastHash\x12\x15\n" +
+	"\x06max_ms\x18\x03 \x01(\x03R\x05maxMs\"q\n" +
+	"\vChainSummed\x12\x19\n" +
+	"\blast_seq\x18\x01 \x01(\x04R\alastSeq\x12\x1d\n" +
+	"\n" +
+	"totals_seq\x18\x02 \x01(\x04R\ttotalsSeq\x12(\n" +
+	"\x10waiting_since_ms\x18\x03 \x01(\x03R\x0ewaitingSinceMs\"s\n" +
 	"\rPendingCounts\x12\x19\n" +
 	"\bfirst_ms\x18\x01 \x01(\x03R\afirstMs\x12\x17\n" +
 	"\alast_ms\x18\x02 \x01(\x03R\x06lastMs\x12.\n" +
@@ -482,17 +558,18 @@ func file_state_v1_audit_proto_rawDescGZIP() []byte {
 	return file_state_v1_audit_proto_rawDescData
 }
 
-var file_state_v1_audit_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_state_v1_audit_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_state_v1_audit_proto_goTypes = []any{
 	(*ChainHead)(nil),      // 0: state.v1.ChainHead
 	(*EvidenceBlob)(nil),   // 1: state.v1.EvidenceBlob
 	(*AttestationKey)(nil), // 2: state.v1.AttestationKey
 	(*ChainSegments)(nil),  // 3: state.v1.ChainSegments
-	(*PendingCounts)(nil),  // 4: state.v1.PendingCounts
-	(*PendingCount)(nil),   // 5: state.v1.PendingCount
+	(*ChainSummed)(nil),    // 4: state.v1.ChainSummed
+	(*PendingCounts)(nil),  // 5: state.v1.PendingCounts
+	(*PendingCount)(nil),   // 6: state.v1.PendingCount
 }
 var file_state_v1_audit_proto_depIdxs = []int32{
-	5, // 0: state.v1.PendingCounts.counts:type_name -> state.v1.PendingCount
+	6, // 0: state.v1.PendingCounts.counts:type_name -> state.v1.PendingCount
 	1, // [1:1] is the sub-list for method output_type
 	1, // [1:1] is the sub-list for method input_type
 	1, // [1:1] is the sub-list for extension type_name
@@ -511,7 +588,7 @@ func file_state_v1_audit_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_audit_proto_rawDesc), len(file_state_v1_audit_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -75,7 +75,7 @@ func New(o Options) (j *Jobs, err error) {
 	return j, err
 }
 
-// Loops returns the jobs. Retention runs on one host at a time, the others on every host.
+// Loops returns the jobs. Retention and the totals run on one host at a time, the others on every host.
 func (j *Jobs) Loops() []loop.Loop {
 	st := j.o.Store
 	return []loop.Loop{
@@ -87,8 +87,18 @@ func (j *Jobs) Loops() []loop.Loop {
 		loop.New("retention", func(ctx context.Context) error {
 			return st.Cluster.RunLeased(ctx, "audit-retention", func(ctx context.Context, _ cluster.Lease) error { return j.Archive.Run(ctx) })
 		}),
+		loop.New("daily totals", j.runTotals),
 		loop.New("archive sync", j.Archive.RunSync),
 	}
+}
+
+// runTotals has a lease of its own, because a host without totals may hold that of the retention.
+func (j *Jobs) runTotals(ctx context.Context) error {
+	totals := j.Archive.Totals()
+	if !totals.Await(ctx) {
+		return nil
+	}
+	return j.o.Store.Cluster.RunLeased(ctx, "audit-totals", func(ctx context.Context, _ cluster.Lease) error { return totals.Run(ctx) })
 }
 
 func (j *Jobs) archivePeers(ctx context.Context) (peers []audit.Peer, err error) {
