@@ -157,6 +157,7 @@ func (h *Host) wire() error {
 	h.alarms.Poll("outage", tracker.Alarms)
 	h.alarms.Poll("certificate", tracker.CertificateAlarms)
 	h.alarms.PollTexts("residency", control.Presence.Alarms)
+	h.alarms.PollTexts("missing_caller", control.Presence.MissingAlarms)
 	h.alarms.PollTexts("plugins", h.plugins.Alarms)
 	h.alarms.PollTexts("audit", st.Audit.Damaged)
 	h.alarms.Poll(notify.IncidentSource, func() []alarm.Alarm { return releaseAlarms(rollouts) })

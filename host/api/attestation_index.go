@@ -3,15 +3,25 @@ package api
 import (
 	"context"
 
+	"github.com/dodona-project/dodona/host/internal/domain/presence"
 	"github.com/dodona-project/dodona/host/internal/state/regions"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/attestindex"
+	"github.com/dodona-project/dodona/internal/residency"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 func (s *regionsServer) GetAttestationIndex(ctx context.Context, req *donav1.AttestationIndexRequest) (*donav1.AttestationIndexReply, error) {
 	asked := attestindex.Index{Nonce: req.Nonce, Asked: attestindex.Asked{FromUnix: req.FromUnix, ToUnix: req.ToUnix}}
-	index, signature, err := s.c.Attester.SignIndex(ctx, asked, s.c.Plane.Services, indexRules)
+	attester := *s.c.Attester
+	attester.OpenGaps = func(ctx context.Context, issuedMS int64) ([]residency.Gap, error) {
+		endMS := issuedMS
+		if req.ToUnix != 0 && req.ToUnix < issuedMS/1000 {
+			endMS = req.ToUnix*1000 + 999 // the period includes its last second
+		}
+		return presence.AwaitOpenGaps(ctx, s.c.Store, endMS, issuedMS)
+	}
+	index, signature, err := attester.SignIndex(ctx, asked, s.c.Plane.Services, indexRules)
 	if err != nil {
 		return nil, err
 	}

@@ -101,6 +101,7 @@ func (s *ControlPlane) WatchConfig(req *donav1.WatchConfigRequest, stream donav1
 		return err
 	}
 	caller := presence.Client{Origin: origin, Name: client, Service: cmp.Or(reporter(ctx).Service, req.CallerService)}
+	caller.Listener, caller.SendsAccount = reporter(ctx).Name(req.ListenerId), req.SendsAccount
 	caller.SilentSince = func() time.Time { return admission.SilentSince(stream.Context()) }
 	depart := s.Presence.Join(caller, req.Service, req.LastVersion)
 	listener := listenerOf(ctx, req)
@@ -109,6 +110,7 @@ func (s *ControlPlane) WatchConfig(req *donav1.WatchConfigRequest, stream donav1
 		s.Watchers.SetSupportsPreviews(req.Service, client, req.SupportsPreviews)
 		return leave
 	}}
+	listed.sending = func(version uint64) { s.Presence.Sending(caller, req.Service, version) }
 	err = shutOut(ctx, s.Feeds.Serve(ctx, listed, sub))
 	closedByClient := admission.EndedByClient(stream.Context())
 	listed.end(closedByClient || refusal.Is(err, refusal.Denied))
@@ -134,10 +136,17 @@ type listedWatch struct {
 	join  func() (leave func(closedByClient bool))
 	once  sync.Once
 	leave func(closedByClient bool) // nil unless it has joined
+
+	sending    func(version uint64) // called for the first frame that has a version
+	hasVersion bool
 }
 
 func (w *listedWatch) SendMsg(m any) error {
 	w.once.Do(func() { w.leave = w.join() })
+	if frame, isFrame := m.(*snapshot.Frame); isFrame && !w.hasVersion && frame.Version != 0 {
+		w.hasVersion = true
+		w.sending(frame.Version)
+	}
 	return w.Sender.SendMsg(m)
 }
 
@@ -201,6 +210,7 @@ func (s *ControlPlane) ReportStats(ctx context.Context, batch *donav1.StatsBatch
 		s.Feeds.AppliedBusy(a.Service, by.Name(batch.ReporterId), a.Version, a.RejectedReason, busyEndpoints(a))
 		if a.RejectedReason == "" {
 			s.Watchers.Confirm(a.Service, by.Name(batch.ReporterId), a.Version)
+			s.Presence.Confirm(presence.Client{Name: by.Name(batch.ReporterId)}, a.Service, a.Version)
 		}
 	}
 	return ack, nil

@@ -287,6 +287,11 @@ var Policy = map[string]Rule{
 	donav1.Regions_GetAttestationIndex_FullMethodName: allServices(Viewer),
 	donav1.Regions_ListRecentFlows_FullMethodName:     allServices(Viewer),
 
+	donav1.Callers_ListMissingCallers_FullMethodName: allServices(Viewer),
+	donav1.Callers_ForgetCallers_FullMethodName:      allServices(),
+	donav1.Callers_ListMissingPods_FullMethodName:    {Roles: []Role{Controller, Admin}, Object: "source", MaxBytes: smallMessage, Rate: 10, Burst: 100, Class: Control},
+	donav1.Callers_ReportDeletedPods_FullMethodName:  {Roles: []Role{Controller, Admin}, Object: "source", MaxBytes: smallMessage, Rate: 10, Burst: 100, Class: Control},
+
 	donav1.Declarative_Apply_FullMethodName:  serviceFiles(Deployer),
 	donav1.Declarative_Diff_FullMethodName:   serviceFiles(Viewer, Deployer),
 	donav1.Declarative_Export_FullMethodName: admin(Viewer, Deployer),

@@ -12,6 +12,7 @@ import (
 var purposes = map[string]admission.Purpose{
 	donav1.EndpointSync_SyncEndpoints_FullMethodName:       admission.Traffic,
 	donav1.EndpointSync_ListSyncedEndpoints_FullMethodName: admission.Traffic,
+	donav1.Callers_ReportDeletedPods_FullMethodName:        admission.Traffic,
 	controlplanev1.PoolAdmin_Extract_FullMethodName:        admission.Traffic,
 
 	donav1.HostAdmin_BackupStore_FullMethodName:       admission.Read,
@@ -20,6 +21,7 @@ var purposes = map[string]admission.Purpose{
 	donav1.HostAdmin_TailPluginLogs_FullMethodName:    admission.Read,
 	donav1.HostAdmin_ListTokens_FullMethodName:        admission.Read,
 	donav1.HostAdmin_ListIdentities_FullMethodName:    admission.Read,
+	donav1.Callers_ListMissingPods_FullMethodName:     admission.Read,
 	donav1.Access_ListApiTokens_FullMethodName:        admission.Read,
 	donav1.Evaluations_EvaluateChecks_FullMethodName:  admission.Read,
 	controlplanev1.PoolAdmin_GetConfig_FullMethodName: admission.Read,

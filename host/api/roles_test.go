@@ -59,7 +59,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 		pins     = "SyncPlugins ReadPluginArtifact ListProbeConfigs "
 		watches  = "WatchConfig WatchIngress WatchCallers GetDrainStatus WatchVariant "
 		reads    = "ListFlags ListFlagChanges Diff Export GetStatus WatchStatus WatchVariant ListServiceSummaries ListRollouts GetRollout GetRolloutRecords ListAuditEntries GetEvidence Explain ListServices ListArtifacts ListReleases GetAttestation "
-		viewer   = reads + "GetHost ListPlugins ListProxies ListWorkers ListMembers GetAvailability GetTraffic ListRegions GetAttestationIndex ListRecentFlows "
+		viewer   = reads + "GetHost ListPlugins ListProxies ListWorkers ListMembers GetAvailability GetTraffic ListRegions GetAttestationIndex ListRecentFlows ListMissingCallers "
 		deployer = reads + "Apply SetFlag RevertFlag EvaluateChecks CreatePreview StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease StartDeployment DeleteService DeleteRelease DeleteArtifact "
 		admin    = "all but the data plane's"
 		nobody   = "none"
@@ -71,7 +71,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 		"/ns/shop/sa/ci": deployer, s.newToken("deployer", "web").Token: deployer,
 		"/svc/web": workload + watches + "IssueSvid", "/ns/shop/sa/web": workload + watches,
 		"/prod/worker/w1": worker + "IssueSvid", "/prod/checker/c1": checker + pins + "IssueSvid", "/host/h2": "IssueSvid ReadAuditFile ReadPluginArtifact",
-		"/controller/k1": "IssueSvid SyncEndpoints ListSyncedEndpoints SyncVariants",
+		"/controller/k1": "IssueSvid SyncEndpoints ListSyncedEndpoints SyncVariants ListMissingPods ReportDeletedPods",
 		extractionToken:  nobody, "": nobody,
 	} {
 		for transport, call := range s.login(credential).transports() {

@@ -100,6 +100,7 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 		reply.Policy = s.Redact(reply.Policy)
 	}
 	reply.Watchers, reply.Health.Alarms = s.watchers(name), s.alarmsFor(name)
+	reply.Warnings = append(reply.Warnings, s.Presence.MissingWarnings(name)...)
 	s.addXDSStatus(reply, built)
 	return reply, built, nil
 }

@@ -107,12 +107,12 @@ func (s *ControlPlane) serveADS(ctx context.Context, stream grpc.ServerStream) e
 	caller, region := first.Node.Cluster, first.Node.Locality.GetRegion()
 	origin := originOf(ctx, region)
 	client := presence.Client{Origin: origin, Kind: presence.XDS, Name: first.Node.Id, Service: xdsService(ctx, first.Node)}
+	client.SilentSince = func() time.Time { return admission.SilentSince(ctx) }
 	return s.xds.Serve(ctx, xds.Client{
+		Presence: s.Presence, Caller: client,
 		Stream: stream, Feeds: s.Feeds, Watchers: s.Watchers, Actor: actor(ctx), View: service.CallerView(origin.Region, origin.IP),
 		Region: service.CallerRegion(origin.Region, origin.IP),
 		Authorize: func(ctx context.Context, name string, watch func(context.Context) error, deny func()) error {
-			// Its calls are a gap anyway, so a broken stream adds none.
-			defer s.Presence.Join(client, name, 0)(true)
 			return s.whileShared(ctx, &donav1.WatchConfigRequest{Service: name, CallerService: caller, CallerRegion: region}, watch, deny)
 		},
 		Record: func(ctx context.Context, c xds.Caller) {

@@ -15,7 +15,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 )
 
-// FenceKept is how long a fence outlives its last use.
+// FenceKept is how long a fence outlives its last use. One that has an account stays until [DeleteFence].
 const FenceKept = time.Hour
 
 const (
@@ -49,7 +49,7 @@ func Fence(tx store.Tx, reporter string, sequence uint64, digest [sha256.Size]by
 		return FenceResult{Kind: Unfenced}, nil
 	}
 	var have statev1.Fence
-	version, err := store.Load(tx, fenceKey(reporter), &have)
+	version, err := store.Load(tx, FenceKey(reporter), &have)
 	if err != nil {
 		return FenceResult{}, err
 	}
@@ -66,8 +66,8 @@ func Fence(tx store.Tx, reporter string, sequence uint64, digest [sha256.Size]by
 		}
 	}
 	now := tx.Now().UnixMilli()
-	if err := store.Save(tx, fenceKey(reporter), &statev1.Fence{
-		Sequence: sequence, Digest: digest[:], LastUsedMs: now, Dropped: res.Dropped,
+	if err := store.Save(tx, FenceKey(reporter), &statev1.Fence{
+		Sequence: sequence, Digest: digest[:], LastUsedMs: now, Dropped: res.Dropped, Account: have.GetAccount(),
 	}); err != nil {
 		return FenceResult{}, err
 	}
@@ -96,16 +96,33 @@ func CheckSequence(field string, last uint64, lastDigest []byte, sequence uint64
 // FenceDropped notes, in the transaction that accepted a report, how many of its
 // items were dropped, so that a replay is answered alike.
 func FenceDropped(tx store.Tx, reporter string, dropped uint32) error {
+	return editFence(tx, reporter, func(f *statev1.Fence) { f.Dropped = dropped })
+}
+
+// FenceAccount stores a reporter's account, in the transaction that admitted its report.
+func FenceAccount(tx store.Tx, reporter string, account *statev1.Account) error {
+	return editFence(tx, reporter, func(f *statev1.Fence) { f.Account = account })
+}
+
+// DeleteFence forgets a reporter.
+func DeleteFence(tx store.Tx, reporter string) error {
+	if err := tx.Delete(FenceKey(reporter)); err != nil {
+		return err
+	}
+	return tx.IndexDelete(fenceIndex, reporter)
+}
+
+func editFence(tx store.Tx, reporter string, edit func(*statev1.Fence)) error {
 	var have statev1.Fence
-	version, err := store.Load(tx, fenceKey(reporter), &have)
+	version, err := store.Load(tx, FenceKey(reporter), &have)
 	if err != nil {
 		return err
 	}
 	if version == 0 {
 		return fmt.Errorf("session: fence of %s: not acquired in this transaction", reporter)
 	}
-	have.Dropped = dropped
-	return store.Save(tx, fenceKey(reporter), &have)
+	edit(&have)
+	return store.Save(tx, FenceKey(reporter), &have)
 }
 
 // SweepFences removes the fences whose last use is longer ago than FenceKept and
@@ -113,34 +130,37 @@ func FenceDropped(tx store.Tx, reporter string, dropped uint32) error {
 func SweepFences(ctx context.Context, st store.Store) (removed int, err error) {
 	const batch = 1000
 	for {
-		n, idle := 0, 0
+		n, unlisted, idle := 0, 0, 0
 		err := st.Update(ctx, store.Soft, func(tx store.Tx) error {
-			n = 0
+			n, unlisted = 0, 0
 			limit := tx.Now().Add(-FenceKept).UnixMilli()
 			entries, err := tx.Scan(fenceIndex, 0, uint64(min(max(limit, 0), math.MaxInt64)), batch)
 			if err != nil {
 				return err
 			}
-			if err := store.Fetch(tx, entries, fenceKey); err != nil {
+			if err := store.Fetch(tx, entries, FenceKey); err != nil {
 				return err
 			}
 			idle = len(entries)
 			for _, e := range entries {
 				var f statev1.Fence
 				// The index says that it is idle: one that does not parse goes, too.
-				if _, err := store.Load(tx, fenceKey(e.Member), &f); err != nil && !errors.Is(err, store.ErrDamaged) {
+				if _, err := store.Load(tx, FenceKey(e.Member), &f); err != nil && !errors.Is(err, store.ErrDamaged) {
 					return err
 				}
 				if f.GetLastUsedMs() > limit {
 					continue
 				}
-				if err := tx.Delete(fenceKey(e.Member)); err != nil {
+				if f.Account != nil { // its next use lists it again
+					unlisted++
+					err = tx.IndexDelete(fenceIndex, e.Member)
+				} else {
+					n++
+					err = DeleteFence(tx, e.Member)
+				}
+				if err != nil {
 					return err
 				}
-				if err := tx.IndexDelete(fenceIndex, e.Member); err != nil {
-					return err
-				}
-				n++
 			}
 			return nil
 		})
@@ -148,10 +168,11 @@ func SweepFences(ctx context.Context, st store.Store) (removed int, err error) {
 			return removed, fmt.Errorf("session: sweep fences: %w", err)
 		}
 		removed += n
-		if idle < batch || n == 0 {
+		if idle < batch || n+unlisted == 0 {
 			return removed, nil
 		}
 	}
 }
 
-func fenceKey(reporter string) string { return "fence/" + reporter }
+// FenceKey names the record of a reporter's fence.
+func FenceKey(reporter string) string { return "fence/" + reporter }

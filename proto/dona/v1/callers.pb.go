@@ -162,8 +162,8 @@ type MissingCaller struct {
 	Pod           string                 `protobuf:"bytes,6,opt,name=pod,proto3" json:"pod,omitempty"`                                       // NAMESPACE/NAME; empty = unknown
 	SinceUnixMs   int64                  `protobuf:"varint,7,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"` // it is accounted for up to this time
 	StartedUnixMs int64                  `protobuf:"varint,8,opt,name=started_unix_ms,json=startedUnixMs,proto3" json:"started_unix_ms,omitempty"`
-	// What its last rules allow now: "uncounted" if no call can leave a boundary, "exception" if calls
-	// can leave under an exception, and "crossing" if they can leave without one.
+	// The worst that its rules have allowed since then: "uncounted" if no call can have left a boundary,
+	// "exception" if calls can have left under an exception, and "crossing" if they can have left without one.
 	Risk          string   `protobuf:"bytes,9,opt,name=risk,proto3" json:"risk,omitempty"`
 	Boundary      string   `protobuf:"bytes,10,opt,name=boundary,proto3" json:"boundary,omitempty"`    // that its calls may leave; empty = none, or any
 	Services      []string `protobuf:"bytes,11,rep,name=services,proto3" json:"services,omitempty"`    // that it watched, sorted; at most 32

@@ -37,6 +37,7 @@ type HostRecord struct {
 	RunsAfterPromotion bool                   `protobuf:"varint,16,opt,name=runs_after_promotion,json=runsAfterPromotion,proto3" json:"runs_after_promotion,omitempty"` // always true; only hosts of 0.9.0 read it
 	EnforcesBoundaries bool                   `protobuf:"varint,17,opt,name=enforces_boundaries,json=enforcesBoundaries,proto3" json:"enforces_boundaries,omitempty"`   // it knows regions
 	Format             uint32                 `protobuf:"varint,18,opt,name=format,proto3" json:"format,omitempty"`                                                     // the newest store format that it supports; 0 = 1
+	AccountsForCallers bool                   `protobuf:"varint,19,opt,name=accounts_for_callers,json=accountsForCallers,proto3" json:"accounts_for_callers,omitempty"` // it keeps Caller records
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -146,6 +147,13 @@ func (x *HostRecord) GetFormat() uint32 {
 		return x.Format
 	}
 	return 0
+}
+
+func (x *HostRecord) GetAccountsForCallers() bool {
+	if x != nil {
+		return x.AccountsForCallers
+	}
+	return false
 }
 
 // store/format: the wait before the format of a shared store is raised.
@@ -663,7 +671,7 @@ var File_state_v1_host_proto protoreflect.FileDescriptor
 
 const file_state_v1_host_proto_rawDesc = "" +
 	"\n" +
-	"\x13state/v1/host.proto\x12\bstate.v1\x1a\x1ddona/v1/cluster_plugins.proto\"\xee\x02\n" +
+	"\x13state/v1/host.proto\x12\bstate.v1\x1a\x1ddona/v1/cluster_plugins.proto\"\xa0\x03\n" +
 	"\n" +
 	"HostRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -677,7 +685,8 @@ const file_state_v1_host_proto_rawDesc = "" +
 	"\tinstalled\x18\x0f \x01(\v2\x15.state.v1.HostPluginsR\tinstalled\x120\n" +
 	"\x14runs_after_promotion\x18\x10 \x01(\bR\x12runsAfterPromotion\x12/\n" +
 	"\x13enforces_boundaries\x18\x11 \x01(\bR\x12enforcesBoundaries\x12\x16\n" +
-	"\x06format\x18\x12 \x01(\rR\x06format\"@\n" +
+	"\x06format\x18\x12 \x01(\rR\x06format\x120\n" +
+	"\x14accounts_for_callers\x18\x13 \x01(\bR\x12accountsForCallers\"@\n" +
 	"\n" +
 	"FormatWait\x12\x19\n" +
 	"\bsince_ms\x18\x01 \x01(\x03R\asinceMs\x12\x17\n" +

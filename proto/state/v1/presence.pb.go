@@ -21,8 +21,58 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type Caller_Kind int32
+
+const (
+	Caller_KIND_UNSPECIFIED Caller_Kind = 0 // it sends no account
+	Caller_KIND_ACCOUNTED   Caller_Kind = 1
+	Caller_KIND_XDS         Caller_Kind = 2
+)
+
+// Enum value maps for Caller_Kind.
+var (
+	Caller_Kind_name = map[int32]string{
+		0: "KIND_UNSPECIFIED",
+		1: "KIND_ACCOUNTED",
+		2: "KIND_XDS",
+	}
+	Caller_Kind_value = map[string]int32{
+		"KIND_UNSPECIFIED": 0,
+		"KIND_ACCOUNTED":   1,
+		"KIND_XDS":         2,
+	}
+)
+
+func (x Caller_Kind) Enum() *Caller_Kind {
+	p := new(Caller_Kind)
+	*p = x
+	return p
+}
+
+func (x Caller_Kind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Caller_Kind) Descriptor() protoreflect.EnumDescriptor {
+	return file_state_v1_presence_proto_enumTypes[0].Descriptor()
+}
+
+func (Caller_Kind) Type() protoreflect.EnumType {
+	return &file_state_v1_presence_proto_enumTypes[0]
+}
+
+func (x Caller_Kind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Caller_Kind.Descriptor instead.
+func (Caller_Kind) EnumDescriptor() ([]byte, []int) {
+	return file_state_v1_presence_proto_rawDescGZIP(), []int{4, 0}
+}
+
 // presence/client/<hash of its name>. A client that watches services, or did so recently. It is in
-// the index presence/connected, presence/missing or presence/ended. Best-effort.
+// the index presence/connected or presence/ended. Hosts that keep no Caller records also use
+// presence/missing, and rewrite or delete this record as they see fit. Best-effort.
 type Presence struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`                       // its own; empty = unknown
@@ -30,8 +80,7 @@ type Presence struct {
 	Address       string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`                       // the IP address from which it connects
 	Ingress       bool                   `protobuf:"varint,4,opt,name=ingress,proto3" json:"ingress,omitempty"`                      // it stands for the proxies at that address, and their watches of ingress rules
 	Sessions      []*PresenceSession     `protobuf:"bytes,5,rep,name=sessions,proto3" json:"sessions,omitempty"`                     // empty unless it is connected
-	MissingMs     int64                  `protobuf:"varint,6,opt,name=missing_ms,json=missingMs,proto3" json:"missing_ms,omitempty"` // store clock, when its last watch broke; 0 if it is connected or closed them itself
-	Audited       bool                   `protobuf:"varint,7,opt,name=audited,proto3" json:"audited,omitempty"`                      // the audit log has recorded that it is missing
+	MissingMs     int64                  `protobuf:"varint,6,opt,name=missing_ms,json=missingMs,proto3" json:"missing_ms,omitempty"` // store clock, when its last watch broke; set only by hosts that keep no Caller records
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -108,13 +157,6 @@ func (x *Presence) GetMissingMs() int64 {
 	return 0
 }
 
-func (x *Presence) GetAudited() bool {
-	if x != nil {
-		return x.Audited
-	}
-	return false
-}
-
 // The watches of a client on one host process.
 type PresenceSession struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -168,8 +210,8 @@ func (x *PresenceSession) GetServices() []string {
 	return nil
 }
 
-// presence/host/<host> <process>; index presence/hosts. The callers of a host process whose region
-// is unknown or doubtful. Best-effort.
+// presence/host/<host> <process>; index presence/hosts, with the score 1 if the process keeps Caller
+// records. The callers of a host process whose region is unknown or doubtful. Best-effort.
 type PresenceProblems struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Problems      []*PresenceProblem     `protobuf:"bytes,1,rep,name=problems,proto3" json:"problems,omitempty"`
@@ -266,11 +308,393 @@ func (x *PresenceProblem) GetText() string {
 	return ""
 }
 
+// caller/<hash of its name>. A caller that the hosts account for. Until it ends, it is in the index
+// caller/open by started_ms, and also in caller/absent while it is disconnected or does not report.
+// Then it is in caller/ended, by the time at which this record and its fence expire. Times are by the
+// store's clock.
+type Caller struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          Caller_Kind            `protobuf:"varint,1,opt,name=kind,proto3,enum=state.v1.Caller_Kind" json:"kind,omitempty"`
+	Reporter      string                 `protobuf:"bytes,2,opt,name=reporter,proto3" json:"reporter,omitempty"` // the name of its fence; empty = none, or unknown
+	Service       string                 `protobuf:"bytes,3,opt,name=service,proto3" json:"service,omitempty"`   // its own; empty = unknown
+	Region        string                 `protobuf:"bytes,4,opt,name=region,proto3" json:"region,omitempty"`     // as it declares it
+	Address       string                 `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`   // the IP address from which it connects
+	Machine       string                 `protobuf:"bytes,6,opt,name=machine,proto3" json:"machine,omitempty"`
+	Pod           string                 `protobuf:"bytes,7,opt,name=pod,proto3" json:"pod,omitempty"`
+	Listener      string                 `protobuf:"bytes,8,opt,name=listener,proto3" json:"listener,omitempty"`                               // a hash; it is in the index caller/listener/<listener> by started_ms
+	Watches       []*CallerWatch         `protobuf:"bytes,9,rep,name=watches,proto3" json:"watches,omitempty"`                                 // sorted by service
+	UnknownRules  bool                   `protobuf:"varint,10,opt,name=unknown_rules,json=unknownRules,proto3" json:"unknown_rules,omitempty"` // no host has recorded which snapshots it has
+	CreatedMs     int64                  `protobuf:"varint,11,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`          // of this record
+	StartedMs     int64                  `protobuf:"varint,12,opt,name=started_ms,json=startedMs,proto3" json:"started_ms,omitempty"`
+	HeardMs       int64                  `protobuf:"varint,13,opt,name=heard_ms,json=heardMs,proto3" json:"heard_ms,omitempty"`          // when it last connected, or was last heard on a connection that has ended
+	LeftMs        int64                  `protobuf:"varint,14,opt,name=left_ms,json=leftMs,proto3" json:"left_ms,omitempty"`             // when a host noticed the end of its last watch; 0 = none has
+	RecordedMs    int64                  `protobuf:"varint,15,opt,name=recorded_ms,json=recordedMs,proto3" json:"recorded_ms,omitempty"` // its gaps up to this time are in the audit log
+	EndedMs       int64                  `protobuf:"varint,16,opt,name=ended_ms,json=endedMs,proto3" json:"ended_ms,omitempty"`
+	ShutDown      bool                   `protobuf:"varint,17,opt,name=shut_down,json=shutDown,proto3" json:"shut_down,omitempty"` // it ended with a final report
+	Account       *Account               `protobuf:"bytes,18,opt,name=account,proto3" json:"account,omitempty"`                    // an earlier copy of its fence's, in case that is lost
+	Merged        *MergedCallers         `protobuf:"bytes,19,opt,name=merged,proto3" json:"merged,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Caller) Reset() {
+	*x = Caller{}
+	mi := &file_state_v1_presence_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Caller) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Caller) ProtoMessage() {}
+
+func (x *Caller) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_presence_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Caller.ProtoReflect.Descriptor instead.
+func (*Caller) Descriptor() ([]byte, []int) {
+	return file_state_v1_presence_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Caller) GetKind() Caller_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return Caller_KIND_UNSPECIFIED
+}
+
+func (x *Caller) GetReporter() string {
+	if x != nil {
+		return x.Reporter
+	}
+	return ""
+}
+
+func (x *Caller) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *Caller) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+func (x *Caller) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *Caller) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+func (x *Caller) GetPod() string {
+	if x != nil {
+		return x.Pod
+	}
+	return ""
+}
+
+func (x *Caller) GetListener() string {
+	if x != nil {
+		return x.Listener
+	}
+	return ""
+}
+
+func (x *Caller) GetWatches() []*CallerWatch {
+	if x != nil {
+		return x.Watches
+	}
+	return nil
+}
+
+func (x *Caller) GetUnknownRules() bool {
+	if x != nil {
+		return x.UnknownRules
+	}
+	return false
+}
+
+func (x *Caller) GetCreatedMs() int64 {
+	if x != nil {
+		return x.CreatedMs
+	}
+	return 0
+}
+
+func (x *Caller) GetStartedMs() int64 {
+	if x != nil {
+		return x.StartedMs
+	}
+	return 0
+}
+
+func (x *Caller) GetHeardMs() int64 {
+	if x != nil {
+		return x.HeardMs
+	}
+	return 0
+}
+
+func (x *Caller) GetLeftMs() int64 {
+	if x != nil {
+		return x.LeftMs
+	}
+	return 0
+}
+
+func (x *Caller) GetRecordedMs() int64 {
+	if x != nil {
+		return x.RecordedMs
+	}
+	return 0
+}
+
+func (x *Caller) GetEndedMs() int64 {
+	if x != nil {
+		return x.EndedMs
+	}
+	return 0
+}
+
+func (x *Caller) GetShutDown() bool {
+	if x != nil {
+		return x.ShutDown
+	}
+	return false
+}
+
+func (x *Caller) GetAccount() *Account {
+	if x != nil {
+		return x.Account
+	}
+	return nil
+}
+
+func (x *Caller) GetMerged() *MergedCallers {
+	if x != nil {
+		return x.Merged
+	}
+	return nil
+}
+
+type CallerWatch struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`                // its snapshot is no older than this; 0 = it has none
+	SinceMs       int64                  `protobuf:"varint,3,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"` // an account that reaches beyond this time replaces version
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallerWatch) Reset() {
+	*x = CallerWatch{}
+	mi := &file_state_v1_presence_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallerWatch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallerWatch) ProtoMessage() {}
+
+func (x *CallerWatch) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_presence_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallerWatch.ProtoReflect.Descriptor instead.
+func (*CallerWatch) Descriptor() ([]byte, []int) {
+	return file_state_v1_presence_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *CallerWatch) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *CallerWatch) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *CallerWatch) GetSinceMs() int64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
+// A Caller can stand for several that have been missing for long, and that were placed alike.
+type MergedCallers struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Count          uint32                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	RegionsVersion uint64                 `protobuf:"varint,2,opt,name=regions_version,json=regionsVersion,proto3" json:"regions_version,omitempty"` // by which they were placed
+	Risk           string                 `protobuf:"bytes,3,opt,name=risk,proto3" json:"risk,omitempty"`                                            // the worst before they were merged
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *MergedCallers) Reset() {
+	*x = MergedCallers{}
+	mi := &file_state_v1_presence_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MergedCallers) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MergedCallers) ProtoMessage() {}
+
+func (x *MergedCallers) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_presence_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MergedCallers.ProtoReflect.Descriptor instead.
+func (*MergedCallers) Descriptor() ([]byte, []int) {
+	return file_state_v1_presence_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *MergedCallers) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *MergedCallers) GetRegionsVersion() uint64 {
+	if x != nil {
+		return x.RegionsVersion
+	}
+	return 0
+}
+
+func (x *MergedCallers) GetRisk() string {
+	if x != nil {
+		return x.Risk
+	}
+	return ""
+}
+
+// The latest CallAccount of a caller, in its Fence.
+type Account struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Calls          uint64                 `protobuf:"varint,1,opt,name=calls,proto3" json:"calls,omitempty"`                          // that the store has, or has recorded as lost
+	ThroughMs      int64                  `protobuf:"varint,2,opt,name=through_ms,json=throughMs,proto3" json:"through_ms,omitempty"` // store clock
+	OldestVersion  uint64                 `protobuf:"varint,3,opt,name=oldest_version,json=oldestVersion,proto3" json:"oldest_version,omitempty"`
+	ExemptServices []string               `protobuf:"bytes,4,rep,name=exempt_services,json=exemptServices,proto3" json:"exempt_services,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *Account) Reset() {
+	*x = Account{}
+	mi := &file_state_v1_presence_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Account) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Account) ProtoMessage() {}
+
+func (x *Account) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_presence_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Account.ProtoReflect.Descriptor instead.
+func (*Account) Descriptor() ([]byte, []int) {
+	return file_state_v1_presence_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Account) GetCalls() uint64 {
+	if x != nil {
+		return x.Calls
+	}
+	return 0
+}
+
+func (x *Account) GetThroughMs() int64 {
+	if x != nil {
+		return x.ThroughMs
+	}
+	return 0
+}
+
+func (x *Account) GetOldestVersion() uint64 {
+	if x != nil {
+		return x.OldestVersion
+	}
+	return 0
+}
+
+func (x *Account) GetExemptServices() []string {
+	if x != nil {
+		return x.ExemptServices
+	}
+	return nil
+}
+
 var File_state_v1_presence_proto protoreflect.FileDescriptor
 
 const file_state_v1_presence_proto_rawDesc = "" +
 	"\n" +
-	"\x17state/v1/presence.proto\x12\bstate.v1\"\xe0\x01\n" +
+	"\x17state/v1/presence.proto\x12\bstate.v1\"\xcc\x01\n" +
 	"\bPresence\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x18\n" +
@@ -278,8 +702,7 @@ const file_state_v1_presence_proto_rawDesc = "" +
 	"\aingress\x18\x04 \x01(\bR\aingress\x125\n" +
 	"\bsessions\x18\x05 \x03(\v2\x19.state.v1.PresenceSessionR\bsessions\x12\x1d\n" +
 	"\n" +
-	"missing_ms\x18\x06 \x01(\x03R\tmissingMs\x12\x18\n" +
-	"\aaudited\x18\a \x01(\bR\aaudited\"G\n" +
+	"missing_ms\x18\x06 \x01(\x03R\tmissingMsJ\x04\b\a\x10\b\"G\n" +
 	"\x0fPresenceSession\x12\x18\n" +
 	"\aprocess\x18\x01 \x01(\tR\aprocess\x12\x1a\n" +
 	"\bservices\x18\x02 \x03(\tR\bservices\"I\n" +
@@ -287,7 +710,49 @@ const file_state_v1_presence_proto_rawDesc = "" +
 	"\bproblems\x18\x01 \x03(\v2\x19.state.v1.PresenceProblemR\bproblems\"?\n" +
 	"\x0fPresenceProblem\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
-	"\x04text\x18\x02 \x01(\tR\x04textB\x97\x01\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\"\xa2\x05\n" +
+	"\x06Caller\x12)\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x15.state.v1.Caller.KindR\x04kind\x12\x1a\n" +
+	"\breporter\x18\x02 \x01(\tR\breporter\x12\x18\n" +
+	"\aservice\x18\x03 \x01(\tR\aservice\x12\x16\n" +
+	"\x06region\x18\x04 \x01(\tR\x06region\x12\x18\n" +
+	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x18\n" +
+	"\amachine\x18\x06 \x01(\tR\amachine\x12\x10\n" +
+	"\x03pod\x18\a \x01(\tR\x03pod\x12\x1a\n" +
+	"\blistener\x18\b \x01(\tR\blistener\x12/\n" +
+	"\awatches\x18\t \x03(\v2\x15.state.v1.CallerWatchR\awatches\x12#\n" +
+	"\runknown_rules\x18\n" +
+	" \x01(\bR\funknownRules\x12\x1d\n" +
+	"\n" +
+	"created_ms\x18\v \x01(\x03R\tcreatedMs\x12\x1d\n" +
+	"\n" +
+	"started_ms\x18\f \x01(\x03R\tstartedMs\x12\x19\n" +
+	"\bheard_ms\x18\r \x01(\x03R\aheardMs\x12\x17\n" +
+	"\aleft_ms\x18\x0e \x01(\x03R\x06leftMs\x12\x1f\n" +
+	"\vrecorded_ms\x18\x0f \x01(\x03R\n" +
+	"recordedMs\x12\x19\n" +
+	"\bended_ms\x18\x10 \x01(\x03R\aendedMs\x12\x1b\n" +
+	"\tshut_down\x18\x11 \x01(\bR\bshutDown\x12+\n" +
+	"\aaccount\x18\x12 \x01(\v2\x11.state.v1.AccountR\aaccount\x12/\n" +
+	"\x06merged\x18\x13 \x01(\v2\x17.state.v1.MergedCallersR\x06merged\">\n" +
+	"\x04Kind\x12\x14\n" +
+	"\x10KIND_UNSPECIFIED\x10\x00\x12\x12\n" +
+	"\x0eKIND_ACCOUNTED\x10\x01\x12\f\n" +
+	"\bKIND_XDS\x10\x02\"\\\n" +
+	"\vCallerWatch\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x19\n" +
+	"\bsince_ms\x18\x03 \x01(\x03R\asinceMs\"b\n" +
+	"\rMergedCallers\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\rR\x05count\x12'\n" +
+	"\x0fregions_version\x18\x02 \x01(\x04R\x0eregionsVersion\x12\x12\n" +
+	"\x04risk\x18\x03 \x01(\tR\x04risk\"\x8e\x01\n" +
+	"\aAccount\x12\x14\n" +
+	"\x05calls\x18\x01 \x01(\x04R\x05calls\x12\x1d\n" +
+	"\n" +
+	"through_ms\x18\x02 \x01(\x03R\tthroughMs\x12%\n" +
+	"\x0eoldest_version\x18\x03 \x01(\x04R\roldestVersion\x12'\n" +
+	"\x0fexempt_services\x18\x04 \x03(\tR\x0eexemptServicesB\x97\x01\n" +
 	"\fcom.state.v1B\rPresenceProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -302,21 +767,31 @@ func file_state_v1_presence_proto_rawDescGZIP() []byte {
 	return file_state_v1_presence_proto_rawDescData
 }
 
-var file_state_v1_presence_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_state_v1_presence_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_state_v1_presence_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_state_v1_presence_proto_goTypes = []any{
-	(*Presence)(nil),         // 0: state.v1.Presence
-	(*PresenceSession)(nil),  // 1: state.v1.PresenceSession
-	(*PresenceProblems)(nil), // 2: state.v1.PresenceProblems
-	(*PresenceProblem)(nil),  // 3: state.v1.PresenceProblem
+	(Caller_Kind)(0),         // 0: state.v1.Caller.Kind
+	(*Presence)(nil),         // 1: state.v1.Presence
+	(*PresenceSession)(nil),  // 2: state.v1.PresenceSession
+	(*PresenceProblems)(nil), // 3: state.v1.PresenceProblems
+	(*PresenceProblem)(nil),  // 4: state.v1.PresenceProblem
+	(*Caller)(nil),           // 5: state.v1.Caller
+	(*CallerWatch)(nil),      // 6: state.v1.CallerWatch
+	(*MergedCallers)(nil),    // 7: state.v1.MergedCallers
+	(*Account)(nil),          // 8: state.v1.Account
 }
 var file_state_v1_presence_proto_depIdxs = []int32{
-	1, // 0: state.v1.Presence.sessions:type_name -> state.v1.PresenceSession
-	3, // 1: state.v1.PresenceProblems.problems:type_name -> state.v1.PresenceProblem
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	2, // 0: state.v1.Presence.sessions:type_name -> state.v1.PresenceSession
+	4, // 1: state.v1.PresenceProblems.problems:type_name -> state.v1.PresenceProblem
+	0, // 2: state.v1.Caller.kind:type_name -> state.v1.Caller.Kind
+	6, // 3: state.v1.Caller.watches:type_name -> state.v1.CallerWatch
+	8, // 4: state.v1.Caller.account:type_name -> state.v1.Account
+	7, // 5: state.v1.Caller.merged:type_name -> state.v1.MergedCallers
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_presence_proto_init() }
@@ -329,13 +804,14 @@ func file_state_v1_presence_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_presence_proto_rawDesc), len(file_state_v1_presence_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   4,
+			NumEnums:      1,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_state_v1_presence_proto_goTypes,
 		DependencyIndexes: file_state_v1_presence_proto_depIdxs,
+		EnumInfos:         file_state_v1_presence_proto_enumTypes,
 		MessageInfos:      file_state_v1_presence_proto_msgTypes,
 	}.Build()
 	File_state_v1_presence_proto = out.File

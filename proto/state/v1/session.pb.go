@@ -389,6 +389,7 @@ type Fence struct {
 	Digest        []byte                 `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"` // SHA-256 of the batch without its sequence
 	LastUsedMs    int64                  `protobuf:"varint,3,opt,name=last_used_ms,json=lastUsedMs,proto3" json:"last_used_ms,omitempty"`
 	Dropped       uint32                 `protobuf:"varint,4,opt,name=dropped,proto3" json:"dropped,omitempty"` // answered for that sequence; a replay answers it again
+	Account       *Account               `protobuf:"bytes,5,opt,name=account,proto3" json:"account,omitempty"`  // if it is set, the fence expires with its Caller
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -451,6 +452,13 @@ func (x *Fence) GetDropped() uint32 {
 	return 0
 }
 
+func (x *Fence) GetAccount() *Account {
+	if x != nil {
+		return x.Account
+	}
+	return nil
+}
+
 // gap/<host>: from a start of a host until its restart grace is over, so that its
 // next start knows of one that was cut short. after is the newest revision that
 // the first of these starts found: what clients have seen above it may be lost.
@@ -502,7 +510,7 @@ var File_state_v1_session_proto protoreflect.FileDescriptor
 
 const file_state_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/session.proto\x12\bstate.v1\"\xc5\x03\n" +
+	"\x16state/v1/session.proto\x12\bstate.v1\x1a\x17state/v1/presence.proto\"\xc5\x03\n" +
 	"\x05Lease\x12\x14\n" +
 	"\x05plane\x18\x01 \x01(\tR\x05plane\x12\x14\n" +
 	"\x05scope\x18\x02 \x01(\tR\x05scope\x12\x0e\n" +
@@ -545,13 +553,14 @@ const file_state_v1_session_proto_rawDesc = "" +
 	"remembered\x12\x1b\n" +
 	"\tserved_ms\x18\x06 \x01(\x03R\bservedMs\"\"\n" +
 	"\aServing\x12\x17\n" +
-	"\aseen_ms\x18\x01 \x01(\x03R\x06seenMs\"w\n" +
+	"\aseen_ms\x18\x01 \x01(\x03R\x06seenMs\"\xa4\x01\n" +
 	"\x05Fence\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\fR\x06digest\x12 \n" +
 	"\flast_used_ms\x18\x03 \x01(\x03R\n" +
 	"lastUsedMs\x12\x18\n" +
-	"\adropped\x18\x04 \x01(\rR\adropped\"\x1b\n" +
+	"\adropped\x18\x04 \x01(\rR\adropped\x12+\n" +
+	"\aaccount\x18\x05 \x01(\v2\x11.state.v1.AccountR\aaccount\"\x1b\n" +
 	"\x03Gap\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x04R\x05afterB\x96\x01\n" +
 	"\fcom.state.v1B\fSessionProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
@@ -576,13 +585,15 @@ var file_state_v1_session_proto_goTypes = []any{
 	(*Serving)(nil),    // 3: state.v1.Serving
 	(*Fence)(nil),      // 4: state.v1.Fence
 	(*Gap)(nil),        // 5: state.v1.Gap
+	(*Account)(nil),    // 6: state.v1.Account
 }
 var file_state_v1_session_proto_depIdxs = []int32{
-	0, // [0:0] is the sub-list for method output_type
-	0, // [0:0] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	6, // 0: state.v1.Fence.account:type_name -> state.v1.Account
+	1, // [1:1] is the sub-list for method output_type
+	1, // [1:1] is the sub-list for method input_type
+	1, // [1:1] is the sub-list for extension type_name
+	1, // [1:1] is the sub-list for extension extendee
+	0, // [0:1] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_session_proto_init() }
@@ -590,6 +601,7 @@ func file_state_v1_session_proto_init() {
 	if File_state_v1_session_proto != nil {
 		return
 	}
+	file_state_v1_presence_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -36,6 +36,7 @@ func (st *stream) push() error {
 		}
 		if applied && rejected == "" {
 			st.Watchers.Confirm(t.service, st.node, t.version)
+			st.Presence.Confirm(st.Caller, t.service, t.version)
 		}
 	}
 	return nil

@@ -11,6 +11,7 @@ import (
 
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 
+	"github.com/dodona-project/dodona/host/internal/domain/presence"
 	"github.com/dodona-project/dodona/host/internal/domain/watchers"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
@@ -32,7 +33,9 @@ type Client struct {
 		RecvMsg(any) error
 	}
 	Feeds    *snapshot.Feeds
-	Watchers *watchers.Roster // optional
+	Watchers *watchers.Roster  // optional
+	Presence *presence.Tracker // optional
+	Caller   presence.Client
 	Actor    string
 	View     func(*snapshot.Built) string // selects the client's boundary; optional
 	Region   func(*snapshot.Built) string // places the client; optional
@@ -43,7 +46,7 @@ type Client struct {
 	Record func(context.Context, Caller)
 	// Revoked reports whether the client's identity has been revoked.
 	Revoked func() bool
-	// Closed reports whether the client has ended the stream itself. Watchers requires it.
+	// Closed reports whether the client has ended the stream itself. Watchers and Presence require it.
 	Closed func() bool
 }
 

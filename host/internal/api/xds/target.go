@@ -87,16 +87,16 @@ func (st *stream) follow(ctx context.Context, t *target, watcher snapshot.Watche
 	caller := Caller{t.service, st.Actor}
 	shared, first := st.server.join(caller)
 	defer st.server.leave(caller)
+	if st.Presence != nil {
+		leave := st.Presence.Join(st.Caller, t.service, watcher.LastVersion)
+		defer func() { leave(st.endedByClient(ctx)) }()
+	}
 	if _, err := sub.Next(ctx); err != nil {
 		return err
 	}
 	if st.Watchers != nil { // a client that was missing is back only once it gets a snapshot
 		leave := st.Watchers.Join(t.service, st.node, "", watcher.LastVersion)
-		defer func() {
-			unsubscribed := ctx.Err() != nil && st.ctx.Err() == nil
-			halfClosed := errors.Is(context.Cause(st.ctx), io.EOF)
-			leave(unsubscribed || halfClosed || st.Closed())
-		}()
+		defer func() { leave(st.endedByClient(ctx)) }()
 	}
 	for {
 		built := sub.Newest()
@@ -108,6 +108,7 @@ func (st *stream) follow(ctx context.Context, t *target, watcher snapshot.Watche
 			first = false
 			st.Record(ctx, caller)
 		}
+		st.Presence.Sending(st.Caller, t.service, c.version)
 		st.update(ctx, func() error {
 			t.config, t.version, t.zone = c, c.version, zone
 			return nil
@@ -116,6 +117,13 @@ func (st *stream) follow(ctx context.Context, t *target, watcher snapshot.Watche
 			return err
 		}
 	}
+}
+
+// endedByClient reports whether the client has ended a target's watch, or has lost access to it.
+func (st *stream) endedByClient(watch context.Context) bool {
+	unsubscribed := watch.Err() != nil && st.ctx.Err() == nil
+	halfClosed := errors.Is(context.Cause(st.ctx), io.EOF)
+	return unsubscribed || halfClosed || st.Closed()
 }
 
 // versionInfo lists SERVICE@VERSION for each target. Clients return it when they reconnect.

@@ -19,6 +19,7 @@ var alarmTitles = map[string]string{
 	"identity":        "the CA or an identity needs attention",
 	"kubernetes":      "Kubernetes authentication needs attention",
 	"last_resort":     "the intended version has no eligible instance",
+	"missing_caller":  "a missing caller may be leaving its boundary",
 	"notify":          "a receiver of notifications needs attention",
 	outageSource:      "almost all requests fail",
 	"plugins":         "a plugin needs attention",

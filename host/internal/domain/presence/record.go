@@ -17,10 +17,12 @@ const (
 
 	// Every client is in one of these indexes.
 	connectedIndex = "presence/connected"
-	missingIndex   = "presence/missing" // by the time at which its last watch broke
+	missingIndex   = "presence/missing" // written only by hosts that keep no ledger
 	endedIndex     = "presence/ended"   // by the time at which its record expires
 
 	hostsIndex = "presence/hosts" // the host processes that may have sessions, as "HOST PROCESS"
+	// keepsLedger is the score in hostsIndex of a process that records its callers in the ledger.
+	keepsLedger = 1
 
 	clientsPerTx = 128
 )
@@ -47,16 +49,20 @@ func load(tx store.ReadTx, member string) (*statev1.Presence, error) {
 }
 
 func originOf(record *statev1.Presence) Origin {
-	return Origin{Region: record.Region, IP: regions.IP(record.Address)}
+	return Origin{Region: record.GetRegion(), IP: regions.IP(record.GetAddress())}
 }
 
-// Lookup returns the origin of a client that watches on any host, or did so recently.
+// Lookup returns the origin of a client that watches on any host, is missing, or has ended recently.
 func Lookup(tx store.ReadTx, reporter string) (origin Origin, found bool, err error) {
 	record, err := load(tx, memberOf(reporter))
-	if record == nil {
+	if record != nil || err != nil {
+		return originOf(record), record != nil, err
+	}
+	c, err := loadCaller(tx, memberOf(reporter))
+	if c == nil {
 		return Origin{}, false, err
 	}
-	return originOf(record), true, nil
+	return c.origin(), true, nil
 }
 
 // list moves a client to an index, or removes it from all if that is empty.

@@ -1,9 +1,15 @@
-// Package presence records where each caller is: the region that it declares in its watches, and
-// its address. Clients need not repeat that in their reports, which may go to another host.
-// It also audits the callers that lose contact or report nothing, as gaps in the record of calls.
+// Package presence records where each caller is, and accounts for it from its first watch to its end.
 //
-// Package api feeds the [Tracker]. Package reports looks callers up, and package boundaries lists
-// them to show the effect of a change.
+// A Presence record says on which hosts a client watches, and what places it. Clients need not
+// repeat that in their reports, which may go to another host.
+//
+// The ledger has a Caller record for each caller, and its latest account is in its fence. A caller is
+// accounted for up to some time, and is an open gap from there on. The gap disappears if the caller
+// proves that the store has all of its calls, and otherwise goes into the audit log when it closes.
+// The two records are separate because a host of the previous release rewrites and expires the first.
+//
+// Package api feeds the [Tracker]. Package reports looks callers up and passes on their accounts, and
+// package boundaries lists them to show the effect of a change.
 package presence
 
 import (
@@ -12,7 +18,6 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -43,6 +48,13 @@ type Origin struct {
 // Place applies the regions to an origin.
 func (o Origin) Place(table *regions.Table) regions.Place { return table.Caller(o.Region, o.IP) }
 
+func (o Origin) address() string {
+	if !o.IP.IsValid() {
+		return ""
+	}
+	return o.IP.String()
+}
+
 // Kind is how a client talks to the hosts.
 type Kind int
 
@@ -50,18 +62,45 @@ type Kind int
 const (
 	SDK     Kind = iota // it watches snapshots and, if it has a name, reports under it
 	XDS                 // it watches through xDS
-	Ingress             // a proxy's watch of the ingress rules; it watches each service as an SDK
+	Ingress             // a proxy's watch of the ingress rules, which choose no endpoint; it watches each service as an SDK
 )
 
 // Client identifies a caller.
 type Client struct {
 	Origin
-	Kind    Kind
-	Name    string // empty = all clients that agree in the other fields count as one
-	Service string // its own; empty = unknown
+	Kind         Kind
+	Name         string // empty = all clients that agree in the other fields count as one
+	Service      string // its own; empty = unknown
+	Listener     string // its listener ID, qualified like Name; empty = it replaces no other client
+	SendsAccount bool
 	// SilentSince is called when a watch ends. It returns when the client was last heard if its
 	// connection has failed, and otherwise zero. Optional.
 	SilentSince func() time.Time
+}
+
+// reporter returns the name under which the client reports, or "".
+func (c Client) reporter() string {
+	if c.Kind != SDK {
+		return ""
+	}
+	return c.Name
+}
+
+func (c Client) key() string { // no reporter's name has a space
+	if name := c.reporter(); name != "" {
+		return name
+	}
+	return fmt.Sprintf("%d %s %s %s %s", c.Kind, c.Service, c.Region, c.IP, c.Name)
+}
+
+func (c Client) callerKind() statev1.Caller_Kind {
+	switch {
+	case c.Kind == XDS:
+		return statev1.Caller_KIND_XDS
+	case c.SendsAccount && c.reporter() != "":
+		return statev1.Caller_KIND_ACCOUNTED
+	}
+	return statev1.Caller_KIND_UNSPECIFIED
 }
 
 // Hosts identifies the host processes that share the store.
@@ -78,30 +117,47 @@ type Tracker struct {
 	hosts Hosts
 	wake  chan struct{}
 
-	alarms   atomic.Pointer[[]string]
-	problems *statev1.PresenceProblems // as last written; used only by Run
+	alarms atomic.Pointer[[]string]
+	looser atomic.Pointer[[]looserGroup]
 
-	mu      sync.Mutex
-	clients map[string]*client // by name
-	changed map[string]bool    // the clients whose records are outdated
+	// Only Run uses these.
+	started     time.Time
+	problems    *statev1.PresenceProblems // as last written
+	sweptMS     int64                     // when the hosts were last audited, by the store's clock
+	hostReasons []residency.Reason        // as of then
+	reviewed    time.Time                 // when every caller was last reviewed
+
+	mu        sync.Mutex
+	clients   map[string]*client // by key
+	changed   map[string]bool    // the clients whose records are outdated
+	confirmed map[string]bool    // the clients that have newer snapshots than their records say
 }
 
 type client struct {
 	Client
-	watches map[string]int // by service
-	closed  bool           // it closed its latest watch itself
-	oldest  uint64         // the lowest version that it has resumed from since the last write; 0 = none
-	silent  time.Time      // since when a connection had been silent that has failed since the last write
-	sweeps  int            // since it connected
-	reports bool           // it is known to send reports
+	watches map[string]watch // by service; one that has ended stays until that is written
+	changes uint64
+	joined  time.Time // when its first watch since the last write began; zero = none has
+	heard   time.Time
+	closed  bool // it closed its latest watch itself
 
 	place        regions.Place
 	placeVersion uint64 // of the regions
 }
 
+type watch struct {
+	streams int
+	closed  bool   // the client closed the latest one itself
+	version uint64 // its snapshot is no older; 0 = it has none
+	stored  uint64 // the version in its record
+}
+
 // New returns a Tracker, which writes nothing until Run.
 func New(st store.Store, log *audit.Log, hosts Hosts) *Tracker {
-	return &Tracker{store: st, audit: log, hosts: hosts, wake: make(chan struct{}, 1), clients: map[string]*client{}, changed: map[string]bool{}}
+	return &Tracker{
+		store: st, audit: log, hosts: hosts, wake: make(chan struct{}, 1), started: time.Now(),
+		clients: map[string]*client{}, changed: map[string]bool{}, confirmed: map[string]bool{},
+	}
 }
 
 // Join records a watch of a service by a client that has the given version of it, or 0. Call leave
@@ -110,43 +166,102 @@ func (t *Tracker) Join(c Client, service string, version uint64) (leave func(clo
 	if t == nil {
 		return func(bool) {}
 	}
-	name := c.Name
-	if c.Kind != SDK || name == "" { // no reporter's name has a space
-		name = fmt.Sprintf("%d %s %s %s %s", c.Kind, c.Service, c.Region, c.IP, c.Name)
-	}
+	key := c.key()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	known := t.clients[name]
+	known := t.clients[key]
 	if known == nil {
-		known = &client{watches: map[string]int{}}
-		t.clients[name] = known
+		known = &client{watches: map[string]watch{}}
+		t.clients[key] = known
 	}
 	known.Client, known.placeVersion = c, 0
-	known.watches[service]++
-	if version != 0 && (known.oldest == 0 || version < known.oldest) {
-		known.oldest = version
+	known.heard = time.Now()
+	known.joined = cmp.Or(known.joined, known.heard)
+	w := known.watches[service]
+	w.streams++
+	w.version = oldest(w.version, version)
+	known.watches[service] = w
+	t.markChanged(key)
+	return func(closedByClient bool) { t.leave(c, service, closedByClient) }
+}
+
+func (t *Tracker) leave(c Client, service string, closedByClient bool) {
+	var heard time.Time
+	if closedByClient {
+		heard = time.Now()
+	} else if c.SilentSince != nil {
+		heard = c.SilentSince()
 	}
-	t.markChanged(name)
-	return func(closedByClient bool) {
-		var silent time.Time
-		if c.SilentSince != nil {
-			silent = c.SilentSince()
-		}
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		known.silent = cmp.Or(known.silent, silent)
-		known.watches[service]--
-		if known.watches[service] == 0 {
-			delete(known.watches, service)
-		}
-		known.closed = closedByClient
-		t.markChanged(name)
+	key := c.key()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	known := t.clients[key]
+	if heard.After(known.heard) {
+		known.heard = heard
+	}
+	w := known.watches[service]
+	w.streams--
+	w.closed, known.closed = closedByClient, closedByClient
+	known.watches[service] = w
+	t.markChanged(key)
+}
+
+// oldest returns the lower of two versions, where 0 is none.
+func oldest(a, b uint64) uint64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
+
+// Sending notes a snapshot that is about to be sent. If it is the client's first, the client will
+// have no older one.
+func (t *Tracker) Sending(c Client, service string, version uint64) {
+	if t == nil || version == 0 {
+		return
+	}
+	key := c.key()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if w, found := t.watchOf(key, service); found && w.version == 0 {
+		w.version = version
+		t.clients[key].watches[service] = w
+		t.markChanged(key)
 	}
 }
 
+// Confirm notes that a client of this host routes by a version. For an SDK, only c.Name is needed.
+func (t *Tracker) Confirm(c Client, service string, version uint64) {
+	if t == nil {
+		return
+	}
+	key := c.key()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	w, found := t.watchOf(key, service)
+	if !found || version <= w.version {
+		return
+	}
+	w.version = version
+	known := t.clients[key]
+	known.watches[service] = w
+	if known.callerKind() != statev1.Caller_KIND_ACCOUNTED { // an account has the version
+		t.confirmed[key] = true
+		t.signal()
+	}
+}
+
+// watchOf requires t.mu.
+func (t *Tracker) watchOf(key, service string) (w watch, found bool) {
+	if c := t.clients[key]; c != nil {
+		w, found = c.watches[service]
+	}
+	return w, found
+}
+
 // markChanged requires t.mu.
-func (t *Tracker) markChanged(name string) {
-	t.changed[name] = true
+func (t *Tracker) markChanged(key string) {
+	t.changed[key] = true
+	t.clients[key].changes++
+	t.signal()
+}
+
+func (t *Tracker) signal() {
 	select {
 	case t.wake <- struct{}{}:
 	default:
@@ -174,6 +289,10 @@ func (t *Tracker) Run(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
+			// A client that has just shut down would otherwise be missing.
+			last, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+			t.writeChanged(last)
+			cancel()
 			return nil
 		case <-t.wake:
 			if backoff.Sleep(ctx, writeDelay) == nil {
@@ -186,164 +305,42 @@ func (t *Tracker) Run(ctx context.Context) error {
 	}
 }
 
-// update is the state of a client on this host, for its record.
+// An update is a copy of a client's state, for its records.
 type update struct {
-	Client
-	name     string
-	services []string // empty if it has left
-	closed   bool
-	oldest   uint64
-	silent   time.Time
+	client
+	key string
 }
 
-func (t *Tracker) takeChanged() (updates []update) {
+func (t *Tracker) copyOf(keys map[string]bool) (updates []update) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for name := range t.changed {
-		c := t.clients[name]
-		updates = append(updates, update{c.Client, name, slices.Sorted(maps.Keys(c.watches)), c.closed, c.oldest, c.silent})
-		c.oldest, c.silent = 0, time.Time{}
+	for key := range keys {
+		u := update{*t.clients[key], key}
+		u.watches = maps.Clone(u.watches)
+		updates = append(updates, u)
 	}
-	clear(t.changed)
 	return updates
 }
 
-func (t *Tracker) writeChanged(ctx context.Context) {
-	var err error
-	for batch := range slices.Chunk(t.takeChanged(), clientsPerTx) {
-		if err == nil {
-			err = t.update(ctx, func(w *writer) error { return w.writeClients(batch) })
-		}
-		if err != nil {
-			t.retry(batch)
-		}
-	}
-}
-
-func (t *Tracker) retry(batch []update) {
+// written forgets what the store now has, unless the client has changed again.
+func (t *Tracker) written(batch []update) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, u := range batch {
-		t.changed[u.name] = true
-		c := t.clients[u.name]
-		c.oldest, c.silent = cmp.Or(u.oldest, c.oldest), cmp.Or(u.silent, c.silent)
-	}
-}
-
-// writer is one transaction of a Tracker.
-type writer struct {
-	tx      store.Tx
-	table   *regions.Table
-	self    string // this process in hostsIndex
-	process string
-	gaps    []residency.Gap
-}
-
-// update runs fn, and audits the gaps that it finds.
-func (t *Tracker) update(ctx context.Context, fn func(w *writer) error) error {
-	host, process := t.hosts.Self()
-	return t.store.Update(ctx, store.Soft, func(tx store.Tx) error {
-		table, err := regions.Load(tx)
-		if err != nil {
-			return err
+		c := t.clients[u.key]
+		if c.changes != u.changes {
+			continue
 		}
-		w := &writer{tx: tx, table: table, self: host + " " + process, process: process}
-		if err := fn(w); err != nil || len(w.gaps) == 0 {
-			return err
+		delete(t.changed, u.key)
+		c.joined = time.Time{}
+		for service, w := range c.watches {
+			w.stored = u.watches[service].version
+			c.watches[service] = w
 		}
-		pending, err := t.audit.Pending(tx, audit.HostChain, "host:"+host)
-		if err != nil {
-			return err
-		}
-		for _, gap := range w.gaps {
-			pending.Counts().ResidencyGap(gap)
-		}
-		return pending.Save(tx)
-	})
-}
-
-// gap audits a caller's gap that began at sinceMS, unless no region is defined.
-func (w *writer) gap(reason residency.Reason, service string, origin Origin, sinceMS int64) {
-	if w.table.Defined() {
-		longest := uint64(max(w.tx.Now().UnixMilli()-sinceMS, 0))
-		w.gaps = append(w.gaps, residency.Gap{Reason: reason, Caller: service, CallerRegion: origin.Place(w.table).Region, Count: 1, LongestMS: longest})
-	}
-}
-
-func (w *writer) writeClients(batch []update) error {
-	keys := make([]string, len(batch))
-	for i, u := range batch {
-		keys[i] = Key(u.name)
-	}
-	if _, err := w.tx.GetMany(keys...); err != nil {
-		return err
-	}
-	for _, u := range batch {
-		if err := w.writeClient(u); err != nil {
-			return err
+		maps.DeleteFunc(c.watches, func(_ string, w watch) bool { return w.streams == 0 })
+		if len(c.watches) == 0 {
+			delete(t.clients, u.key)
+			delete(t.confirmed, u.key)
 		}
 	}
-	return w.tx.IndexPut(hostsIndex, w.self, 0)
-}
-
-func (w *writer) writeClient(u update) error {
-	member := memberOf(u.name)
-	old, err := load(w.tx, member)
-	if err != nil {
-		return err
-	}
-	record := &statev1.Presence{Service: u.Service, Region: u.Region, Ingress: u.Kind == Ingress, Sessions: otherSessions(old, w.process)}
-	if u.IP.IsValid() {
-		record.Address = u.IP.String()
-	}
-	left := w.tx.Now()
-	if !u.silent.IsZero() {
-		left = left.Add(-time.Since(u.silent))
-	}
-	if missed := w.table.MissedRule(nil, u.oldest); old != nil && missed != 0 { // it was running before
-		w.gap(residency.Outdated, u.Service, u.Origin, missed)
-	}
-	if len(u.services) > 0 {
-		record.Sessions = append(record.Sessions, &statev1.PresenceSession{Process: w.process, Services: u.services})
-	}
-	switch {
-	case old.GetAudited():
-		w.gap(residency.Reconnected, u.Service, u.Origin, old.MissingMs)
-	case old.GetMissingMs() != 0:
-		w.auditAbsence(u, time.UnixMilli(old.MissingMs))
-	case len(record.Sessions) > 0: // it may have returned before its old connection timed out
-		w.auditAbsence(u, left)
-	}
-	return w.save(member, record, u.closed, left)
-}
-
-// auditAbsence records an absence that has ended before a sweep noticed it, unless it was brief.
-func (w *writer) auditAbsence(u update, since time.Time) {
-	if w.tx.Now().Sub(since) >= moveTime {
-		w.gap(residency.Disconnected, u.Service, u.Origin, since.UnixMilli())
-		w.gap(residency.Reconnected, u.Service, u.Origin, since.UnixMilli())
-	}
-}
-
-func otherSessions(record *statev1.Presence, process string) []*statev1.PresenceSession {
-	return slices.DeleteFunc(slices.Clone(record.GetSessions()), func(s *statev1.PresenceSession) bool { return s.Process == process })
-}
-
-// save writes a record. If it has no session, the client left at the given time.
-func (w *writer) save(member string, record *statev1.Presence, closedByClient bool, left time.Time) error {
-	index, score := connectedIndex, int64(0)
-	switch {
-	case len(record.Sessions) > 0:
-	case record.Ingress, closedByClient && !w.table.Defined():
-		return list(w.tx, member, "", 0)
-	case closedByClient:
-		index, score = endedIndex, left.Add(closedKept).UnixMilli()
-	default:
-		record.MissingMs = left.UnixMilli()
-		index, score = missingIndex, record.MissingMs
-	}
-	if err := list(w.tx, member, index, score); err != nil {
-		return err
-	}
-	return store.Save(w.tx, clientKey(member), record)
 }

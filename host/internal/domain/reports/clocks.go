@@ -179,5 +179,18 @@ func (r *Ingester) inHostTime(by Reporter, b *donav1.StatsBatch, wall time.Time)
 	for ms := range timestamps(b) {
 		*ms += offset
 	}
+	shift := func(times ...*int64) {
+		for _, ms := range times {
+			if *ms > 0 {
+				*ms += offset
+			}
+		}
+	}
+	for _, open := range b.Open {
+		shift(&open.OpenedUnixMs, &open.ClosedUnixMs)
+	}
+	if a := b.Account; a != nil {
+		shift(&a.StartedUnixMs, &a.ThroughUnixMs, &a.PreviousThroughUnixMs, &a.StoppedBeforeUnixMs)
+	}
 	return b
 }

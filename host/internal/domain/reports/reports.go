@@ -119,6 +119,9 @@ func CheckBatch(b *donav1.StatsBatch) error {
 	if err := refusal.Check("caller_region", limits.OptionalName(b.GetCallerRegion())); err != nil {
 		return err
 	}
+	if err := checkAccount(b.Account); err != nil {
+		return err
+	}
 	if b.Sequence == 0 {
 		if len(b.Exposures)+len(b.Audits)+len(b.Applied)+len(b.Open) > 0 {
 			return refusal.Field("sequence", "is 0: a batch without a sequence number may contain only calls")
@@ -141,9 +144,11 @@ func (r *Ingester) Take(ctx context.Context, by Reporter, b *donav1.StatsBatch) 
 		return nil, nil, err
 	}
 	wall := r.o.Wall()
-	one := &report{by: by, id: b.ReporterId, sequence: b.Sequence, digest: digest, items: splitBatch(r.inHostTime(by, b, wall), wall),
+	corrected := r.inHostTime(by, b, wall)
+	one := &report{by: by, id: b.ReporterId, sequence: b.Sequence, digest: digest, items: splitBatch(corrected, wall),
 		size: reportOverhead, delayed: b.Delayed, durability: store.Soft, done: make(chan struct{})}
-	one.origin, one.dropped = originFrom(ctx), b.Dropped
+	one.origin, one.dropped, one.statedDrops = originFrom(ctx), b.Dropped, b.Dropped
+	one.account, one.calls = accountOf(corrected)
 	one.knowsBoundaries = b.CallerRegion != nil
 	hasFlows := r.hasRegions.Load() && len(b.Calls)+len(b.Abandoned) > 0
 	if hasFlows || len(b.Audits)+len(b.Exposures) > 0 {
@@ -215,7 +220,11 @@ type report struct {
 	origin     *presence.Origin // nil = not known yet
 
 	knowsBoundaries bool   // its sender states its region, and marks streams outside its boundary
-	dropped         uint64 // items that its sender has dropped
+	statedDrops     uint64 // items that its sender has dropped
+	dropped         uint64 // the same, or 0 if its account shows which calls are among them
+
+	account *donav1.CallAccount // by the host's clock; nil = none
+	calls   uint64              // in the batch, valid or not; set only with account
 
 	result reportResult
 	done   chan struct{} // closed when result is final

@@ -9,6 +9,7 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
 	"github.com/dodona-project/dodona/host/internal/domain/pages"
+	"github.com/dodona-project/dodona/host/internal/domain/presence"
 	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/internal/state/regions"
 	"github.com/dodona-project/dodona/host/limits"
@@ -27,7 +28,8 @@ type reportTx struct {
 	storeFull bool // only counters may be written, no audit entries
 	services  map[string]*reportedService
 	regions   *regions.Table
-	host      chain // for the gaps that concern no one service
+	host      chain          // for the gaps that concern no one service
+	book      *presence.Book // nil until a report has an account
 }
 
 // chain has the pending counts of an audit chain, once they are loaded.
@@ -69,6 +71,9 @@ func (t *reportTx) run(group []*report) error {
 			return err
 		}
 	}
+	if err := t.auditAccounts(); err != nil {
+		return err
+	}
 	if err := t.host.save(t.tx); err != nil {
 		return err
 	}
@@ -94,8 +99,10 @@ func (t *reportTx) prefetch(group []*report) error {
 		if t.hasRegions.Load() {
 			keys = append(keys, t.flowKeys(r)...)
 		}
-		if r.sequence != 0 {
-			keys = append(keys, fenceKey(r.by.Name(r.id)))
+		if r.account != nil {
+			keys = append(keys, presence.Keys(r.by.Name(r.id))...)
+		} else if r.sequence != 0 {
+			keys = append(keys, session.FenceKey(r.by.Name(r.id)))
 		}
 		for _, items := range r.items {
 			if limits.Service(items.service) != nil {
@@ -111,12 +118,17 @@ func (t *reportTx) prefetch(group []*report) error {
 	return err
 }
 
-func fenceKey(reporter string) string { return "fence/" + reporter } // of host/session
-
 func (t *reportTx) count(r *report) error {
 	r.result = reportResult{}
+	entry, err := t.loadAccount(r)
+	if err != nil {
+		return err
+	}
 	fence, err := session.Fence(t.tx, r.by.Name(r.id), r.sequence, r.digest)
 	switch {
+	case errors.Is(err, store.ErrDamaged) && entry != nil:
+		r.result.err = err
+		return session.DeleteFence(t.tx, r.by.Name(r.id)) // it would not expire; the retry's account shows what is unknown
 	case refusal.Is(err, refusal.Aborted), refusal.Is(err, refusal.AlreadyExists), errors.Is(err, store.ErrDamaged):
 		r.result.err = err // nothing was written, so the rest of the group can commit
 		return nil
@@ -145,8 +157,13 @@ func (t *reportTx) count(r *report) error {
 			return err
 		}
 	}
-	if t.regions.Defined() && !r.result.replay {
+	if t.regions != nil && !r.result.replay { // a late call can concern a region that has been deleted
 		if err := t.countFlows(r); err != nil {
+			return err
+		}
+	}
+	if entry != nil {
+		if err := t.addAccount(r, entry); err != nil {
 			return err
 		}
 	}

@@ -81,7 +81,7 @@ func (n *Node) heartbeat(ctx context.Context, addr string, authorities []string)
 		if err := store.Save(tx, memberKey(n.o.HostID), &statev1.HostRecord{
 			Id: n.o.HostID, Version: n.o.Version, Grpc: addr, Process: n.process,
 			StartedMs: joined, SeenMs: now.UnixMilli(), Authorities: authorities, Installed: installed, RunsAfterPromotion: true,
-			EnforcesBoundaries: true, Format: store.Format,
+			EnforcesBoundaries: true, AccountsForCallers: true, Format: store.Format,
 		}); err != nil {
 			return err
 		}
@@ -172,6 +172,12 @@ func WithoutBoundaries(tx store.ReadTx) (ids []string, _ error) {
 	}
 	slices.Sort(ids)
 	return ids, err
+}
+
+// AnyWithoutAccounts reports whether a live host does not keep track of missing callers.
+func AnyWithoutAccounts(tx store.ReadTx) (bool, error) {
+	hosts, err := hostsWithin(tx, memberGone, "")
+	return slices.ContainsFunc(hosts, func(host *statev1.HostRecord) bool { return !host.AccountsForCallers }), err
 }
 
 func hostsWithin(tx store.ReadTx, d time.Duration, except string) (peers []*statev1.HostRecord, err error) {
