@@ -3,6 +3,7 @@ package report_test
 import (
 	"bytes"
 	"log/slog"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -34,7 +35,7 @@ func reportDuringOutage(t *testing.T, code codes.Code, seconds, callsPerSecond i
 	p := program(t)
 	for range seconds {
 		for n := range callsPerSecond {
-			r.Outcome(p, 0, report.Outcome{Success: true, Latency: time.Microsecond << n})
+			r.Outcome(p, 0, report.Outcome{Success: true, Latency: time.Millisecond, Code: strconv.Itoa(n)})
 		}
 		time.Sleep(time.Second)
 	}
@@ -69,8 +70,8 @@ func TestReportsBackOffFurtherFromAnOverloadedHost(t *testing.T) {
 
 func TestDropsDuringAnOutageAreLoggedOncePerMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		// Thirty different latencies per second fill the batch in about a minute.
-		_, log := reportDuringOutage(t, codes.Unavailable, 210, 30)
+		// Calls with different codes cannot be merged. These fill the backlog in about a minute.
+		_, log := reportDuringOutage(t, codes.Unavailable, 210, 2000)
 		if n := strings.Count(log, "dropping report items"); n != 3 || !strings.Contains(log, "store is down") {
 			t.Errorf("got %d warnings, want 3 with the cause:\n%s", n, log)
 		}
