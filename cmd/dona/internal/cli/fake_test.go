@@ -42,6 +42,7 @@ type fakeHost struct {
 	silent    bool  // no answer to anything
 	drops     int   // watches that break after their first reply
 	leaves    bool  // the host goes with the next watch, after its first reply
+	callers   fakeCallers
 	last      proto.Message
 	version   uint64
 }
@@ -61,6 +62,7 @@ func newFakeHost(t testing.TB) *fakeHost {
 	donav1.RegisterControlPlaneServer(server, f)
 	donav1.RegisterHostAdminServer(server, f)
 	donav1.RegisterFlagsServer(server, f)
+	donav1.RegisterCallersServer(server, &f.callers)
 	controlplanev1.RegisterPoolAdminServer(server, f)
 	done := make(chan struct{})
 	go func() {
@@ -91,7 +93,9 @@ func (f *fakeHost) stream(server any, stream grpc.ServerStream, _ *grpc.StreamSe
 func (f *fakeHost) hinder(ctx context.Context, request proto.Message) error {
 	f.mu.Lock()
 	silent, refuse := f.silent, f.refuse
-	if _, read := request.(*donav1.GetStatusRequest); request != nil && !read {
+	switch request.(type) {
+	case nil, *donav1.GetStatusRequest, *donav1.ListMissingCallersRequest:
+	default:
 		f.last = request
 	}
 	f.mu.Unlock()

@@ -12,7 +12,7 @@ var commandGroups = map[string][]helpGroup{
 		{"Feature flags", "flag segment explain bucket"},
 		{"Proxy pools", "pool"},
 		{"Configure services", "apply diff validate export policy region ingress share xds services service"},
-		{"Operate", "store plugin token svid whoami attest completion version help"},
+		{"Operate", "store plugin token svid whoami attest caller completion version help"},
 		{"Build records", "artifact release deploy"},
 	},
 	"dona rollout": {

@@ -40,6 +40,8 @@ func fakeOf(ts *testscript.TestScript) *fakeHost { return ts.Value(hostKey{}).(*
 //	host check FILE     what a check of its store finds: a CheckStoreReply as JSON
 //	host pool NAME FILE what the egress plane answers: NAME is proxies, workers,
 //	                    availability, drain, import or extract, the file JSON
+//	host callers FILE...  its next lists of callers, each a ListMissingCallersReply as
+//	                    JSON; the last repeats, and without any it lacks the RPC
 //	host warn TEXT...   the warning of each publication
 //	host cut, host lie  its backups end early, or are not what it says
 //	host refuse CODE TEXT...  answer everything with an error
@@ -134,6 +136,13 @@ func hostCommand(ts *testscript.TestScript, _ bool, args []string) {
 		ts.Check(protojson.Unmarshal([]byte(ts.ReadFile(args[1])), &f.store.check))
 	case "pool":
 		ts.Check(protojson.Unmarshal([]byte(ts.ReadFile(args[2])), f.pool.answer(args[1])))
+	case "callers":
+		f.callers.replies = nil
+		for _, file := range args[1:] {
+			reply := &donav1.ListMissingCallersReply{}
+			ts.Check(protojson.Unmarshal([]byte(ts.ReadFile(file)), reply))
+			f.callers.replies = append(f.callers.replies, reply)
+		}
 	case "warn":
 		f.pool.warnings = []string{strings.Join(args[1:], " ")}
 	case "cut":

@@ -5,10 +5,12 @@ package applycmd
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
@@ -110,7 +112,7 @@ default --timeout of both commands is one minute.`,
 				if err != nil {
 					return err
 				}
-				if err := showChanges(a, reply, unchanged, render.Applied); err != nil {
+				if err := showChanges(a, printerOf(a, c, reply), reply, unchanged, render.Applied); err != nil {
 					return err
 				}
 				if !wait {
@@ -144,7 +146,7 @@ func diffCommand(a *cliapp.App) *cobra.Command {
 				for _, s := range reply.Services {
 					changed += min(len(s.Changes), 1)
 				}
-				if err := showChanges(a, reply, unchanged, render.Diff); err != nil {
+				if err := showChanges(a, a.Print, reply, unchanged, render.Diff); err != nil {
 					return err
 				}
 				if reply.RegionEffect != nil {
@@ -178,7 +180,7 @@ code is 3 if a file is invalid. The command is not available on Windows.`,
 			if err != nil {
 				return err
 			}
-			return showChanges(a, reply, "the files are invalid", func(s *donav1.ServiceChanges) []string { return []string{s.Service + ": valid"} })
+			return showChanges(a, a.Print, reply, "the files are invalid", func(s *donav1.ServiceChanges) []string { return []string{s.Service + ": valid"} })
 		},
 	}
 	o.addFiles(cmd)
@@ -188,13 +190,29 @@ code is 3 if a file is invalid. The command is not available on Windows.`,
 
 const unchanged = "nothing was changed"
 
+// A printer writes a message with --json, and otherwise the lines that text returns.
+type printer func(m proto.Message, text func() []string) error
+
+// printerOf returns the printer for an applied change. If that concerns the regions or an
+// exception, it also names the callers that have not received it.
+func printerOf(a *cliapp.App, c *cliapp.Conn, reply *donav1.ApplyReply) printer {
+	if !reply.GetRegionEffect().GetApplied() && !slices.ContainsFunc(reply.Services, changesException) {
+		return a.Print
+	}
+	return func(m proto.Message, text func() []string) error { return c.PrintRuleChange("", m, text) }
+}
+
+func changesException(s *donav1.ServiceChanges) bool {
+	return slices.ContainsFunc(s.Changes, func(c *donav1.SettingChange) bool { return c.Path == "policy.cross_boundary" })
+}
+
 // showChanges prints a response. If that has problems, it fails with the message failure.
-func showChanges(a *cliapp.App, reply *donav1.ApplyReply, failure string, format func(*donav1.ServiceChanges) []string) error {
+func showChanges(a *cliapp.App, show printer, reply *donav1.ApplyReply, failure string, format func(*donav1.ServiceChanges) []string) error {
 	all := reply.Services
 	if r := reply.Regions; r != nil {
 		all = append([]*donav1.ServiceChanges{{Service: "regions", Changes: r.Changes, Warnings: r.Warnings}}, all...)
 	}
-	err := a.Print(reply, func() (lines []string) {
+	err := show(reply, func() (lines []string) {
 		lines = a.Style().RegionEffect(reply.RegionEffect)
 		for _, s := range all {
 			lines = append(lines, format(s)...)

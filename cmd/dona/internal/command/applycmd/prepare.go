@@ -24,7 +24,7 @@ func Prepare(a *cliapp.App, c *cliapp.Conn, service, path string, exists bool) (
 		return nil, err
 	}
 	if len(preview.Problems) > 0 {
-		return nil, showChanges(a, preview, unchanged, render.Diff)
+		return nil, showChanges(a, a.Print, preview, unchanged, render.Diff)
 	}
 	if preview.Regions != nil {
 		return nil, cliapp.Configf("--file defines regions, and may configure only %s; use dona apply for regions", service)
@@ -39,6 +39,6 @@ func Prepare(a *cliapp.App, c *cliapp.Conn, service, path string, exists bool) (
 		if err != nil {
 			return err
 		}
-		return showChanges(a, reply, unchanged, render.Applied)
+		return showChanges(a, printerOf(a, c, reply), reply, unchanged, render.Applied)
 	}, nil
 }

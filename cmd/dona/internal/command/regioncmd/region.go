@@ -39,7 +39,10 @@ define all regions before the first boundary.
 
 If connected callers would lose a service or be released from a boundary, an ingress rule
 would have no endpoint, or an endpoint would be excluded, the command lists them, changes
-nothing and exits 4.`,
+nothing and exits 4.
+
+After a change, it waits up to 3 s for the callers to confirm the new rules, and names those
+whose calls may still leave a boundary. The exit code is 0 even so.`,
 		Args: cliapp.Args("REGION"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request, err := f.request(args[0], cmd.Flags())
@@ -54,7 +57,7 @@ nothing and exits 4.`,
 				if !f.clearNetworks {
 					warnAboutDroppedNetworks(a, change)
 				}
-				return f.report(a, change)
+				return f.report(a, c, change)
 			})
 		},
 	}
@@ -120,7 +123,7 @@ The effect is checked as for "dona region set".`,
 			if err != nil {
 				return err
 			}
-			return f.report(a, change)
+			return f.report(a, c, change)
 		}),
 	}
 	f.add(cmd.Flags())
@@ -148,8 +151,12 @@ func (f *changeFlags) add(flags *pflag.FlagSet) {
 }
 
 // report prints a change, and fails if its effect requires a flag that was not given.
-func (f *changeFlags) report(a *cliapp.App, change *donav1.RegionChange) error {
-	if err := a.Print(change, func() []string { return a.Style().RegionChange(change) }); err != nil {
+func (f *changeFlags) report(a *cliapp.App, c *cliapp.Conn, change *donav1.RegionChange) error {
+	text := func() []string { return a.Style().RegionChange(change) }
+	if change.Applied && !f.dryRun {
+		return c.PrintRuleChange("", change, text)
+	}
+	if err := a.Print(change, text); err != nil {
 		return err
 	}
 	harm, flags := residency.Unconfirmed(change, f.force, f.release)

@@ -48,7 +48,10 @@ func policySetCommand(a *cliapp.App) *cobra.Command {
   dona policy set checkout --reporter edge,shop
   dona policy set checkout --clear-residency
   dona policy set rates --cross-boundary`,
-		Long: `Changing the strategy or the probe clears its configuration.`,
+		Long: `Changing the strategy or the probe clears its configuration.
+
+--cross-boundary=false waits up to 3 s for the service's callers to confirm the change, and
+names those whose calls may still leave a boundary.`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request, err := f.request(a, args[0], cmd.Flags())
@@ -170,7 +173,11 @@ func showPolicy(a *cliapp.App, c *cliapp.Conn, applied *donav1.SetServicePolicyR
 	for _, warning := range reply.GetWarnings() {
 		a.Warnf("%s", warning)
 	}
-	return a.Print(reply.GetPolicy(), func() []string { return a.Style().Policy(reply) })
+	text := func() []string { return a.Style().Policy(reply) }
+	if removesException := applied.CrossBoundary != nil && !applied.GetCrossBoundary(); removesException {
+		return c.PrintRuleChange(applied.GetService(), reply.GetPolicy(), text)
+	}
+	return a.Print(reply.GetPolicy(), text)
 }
 
 // awaitNextPlan returns the status once its plan has changed, so that the output and its warnings

@@ -141,11 +141,7 @@ func watchStatus(a *cliapp.App, c *cliapp.Conn, service string) error {
 func serviceCommand(a *cliapp.App) *cobra.Command {
 	list := servicesCommand(a)
 	list.Use, list.Example = "list", "  dona service list"
-	cmd := cliapp.Group("service", "List and delete services", list,
-		a.DeleteCommand("service", "SERVICE", "Permanently delete a service and all its settings, releases and artifacts; keep its audit log",
-			func(c *cliapp.Conn, name, reason string) (*donav1.Empty, error) {
-				return cliapp.Call(c, "delete", c.Control.DeleteService, &donav1.DeleteServiceRequest{Service: name, Reason: reason})
-			}))
+	cmd := cliapp.Group("service", "List and delete services", list, serviceDeleteCommand(a))
 	cmd.Example = "  dona service delete checkout --reason 'replaced by shop'"
 	return cmd
 }
