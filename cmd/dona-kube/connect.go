@@ -15,14 +15,13 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/dodona-project/dodona/internal/versionskew"
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
-// connect returns the controller's name and a client for each host, which last as long as
+// connect returns the controller's name and a connection to each host, which last as long as
 // the process. Without an identity or a token, they use plaintext, for a --dev host.
-func connect(ctx context.Context, o *options, log *slog.Logger) (name string, hosts []donav1.EndpointSyncClient, err error) {
+func connect(ctx context.Context, o *options, log *slog.Logger) (name string, hosts []grpc.ClientConnInterface, err error) {
 	name, creds := "kubernetes", insecure.NewCredentials()
 	if o.identity != "" || o.tokenFile != "" {
 		rotating, err := enroll(ctx, o, log)
@@ -51,9 +50,17 @@ func connect(ctx context.Context, o *options, log *slog.Logger) (name string, ho
 		if err != nil {
 			return "", nil, fmt.Errorf("--host: %w", err)
 		}
-		hosts = append(hosts, donav1.NewEndpointSyncClient(conn))
+		hosts = append(hosts, conn)
 	}
 	return cmp.Or(o.name, name), hosts, nil
+}
+
+// clients returns a client for each host.
+func clients[C any](hosts []grpc.ClientConnInterface, newClient func(grpc.ClientConnInterface) C) (all []C) {
+	for _, host := range hosts {
+		all = append(all, newClient(host))
+	}
+	return all
 }
 
 // enroll waits for a host until ctx ends.

@@ -28,8 +28,10 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/canary"
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/discovery"
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/join"
+	"github.com/dodona-project/dodona/cmd/dona-kube/internal/podends"
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/publish"
 	"github.com/dodona-project/dodona/cmd/internal/logqueue"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/buildinfo"
 )
 
@@ -105,6 +107,8 @@ func run(ctx context.Context, o *options, log *slog.Logger) error {
 		go controller.Run(ctx, publisher.SyncVariants)
 	}
 	go func() { stop(index.Watch(ctx, config)) }()
+	ends := new(podends.History)
+	go func() { stop(ends.Watch(ctx, index.WaitForAPI(config))) }()
 	if o.listen != "" { // also before enrollment
 		server, err := serveProbes(o.listen, mux, publisher.Ready)
 		if err != nil {
@@ -112,9 +116,14 @@ func run(ctx context.Context, o *options, log *slog.Logger) error {
 		}
 		defer func() { _ = server.Close() }()
 	}
-	if publisher.Name, publisher.Hosts, err = connect(ctx, o, log); err != nil {
+	name, hosts, err := connect(ctx, o, log)
+	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
+	publisher.Name = name
+	publisher.Hosts = clients(hosts, donav1.NewEndpointSyncClient)
+	reporter := &podends.Reporter{Name: name, Hosts: clients(hosts, donav1.NewCallersClient), History: ends, Log: log}
+	go reporter.Run(ctx)
 	log.Info("starting", "version", buildinfo.Version(), "name", publisher.Name, "api_server", config.Host, "bindings", len(o.bindings))
 	publisher.Run(ctx, index)
 	return context.Cause(ctx)
@@ -140,7 +149,7 @@ func purge(ctx context.Context, o *options, log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	removed, err := (&publish.Publisher{Name: name, Hosts: hosts, Log: log}).Purge(ctx)
+	removed, err := (&publish.Publisher{Name: name, Hosts: clients(hosts, donav1.NewEndpointSyncClient), Log: log}).Purge(ctx)
 	if err == nil {
 		fmt.Printf("removed %d endpoints of controller %s\n", removed, name)
 	}

@@ -189,6 +189,9 @@ func (c *cluster) startContainer(p *corev1.Pod, container corev1.Container, over
 		cd /; exec env PATH=/run/bin HOME=/ "$@"`
 	args := []string{"unshare", "--mount", "sh", "-ec", enter, p.Name, programs}
 	for _, e := range container.Env {
+		if e.ValueFrom != nil && e.ValueFrom.FieldRef != nil {
+			e.Value = map[string]string{"metadata.namespace": p.Namespace, "metadata.name": p.Name}[e.ValueFrom.FieldRef.FieldPath]
+		}
 		args = append(args, e.Name+"="+e.Value)
 	}
 	args = slices.Concat(args, container.Command, container.Args)

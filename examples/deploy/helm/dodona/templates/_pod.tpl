@@ -98,6 +98,10 @@ env:
   {{- if include "dodona.hasAgent" . }}
   - {name: SPIFFE_ENDPOINT_SOCKET, value: "unix:///run/dodona/agent/api.sock"}
   {{- end }}
+  {{- if eq (last .) "proxy" }}
+  - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+  - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+  {{- end }}
   {{- range $values.env }}
   - {{ toJson . }}
   {{- end }}
