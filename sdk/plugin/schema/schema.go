@@ -7,6 +7,7 @@ package schema
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"reflect"
@@ -86,12 +87,12 @@ func Compile(text string) (s *Schema, err error) {
 			s, err = nil, fmt.Errorf("config schema cannot be compiled: %v", r)
 		}
 	}()
+	if tooDeep(text) {
+		return nil, fmt.Errorf("config schema is nested more than %d levels deep; reduce the nesting", maxDepth)
+	}
 	doc, err := validator.UnmarshalJSON(strings.NewReader(text))
 	if err != nil {
 		return nil, fmt.Errorf("config schema is not JSON: %w", err)
-	}
-	if deep := depth(doc, maxDepth); deep > maxDepth {
-		return nil, fmt.Errorf("config schema is nested more than %d levels deep; reduce the nesting", maxDepth)
 	}
 	c := validator.NewCompiler()
 	c.DefaultDraft(validator.Draft2020)
@@ -106,24 +107,16 @@ func Compile(text string) (s *Schema, err error) {
 	return &Schema{compiled: compiled, secrets: strings.Contains(text, `"writeOnly"`)}, nil
 }
 
-// depth counts the levels of a JSON value, and stops counting after most.
-func depth(v any, most int) (deep int) {
-	if most < 0 {
-		return 1
-	}
-	switch v := v.(type) {
-	case map[string]any:
-		for _, e := range v {
-			deep = max(deep, depth(e, most-1))
+// tooDeep reads tokens, because decoding a deep document takes megabytes of stack. It accepts
+// whatever the decoder does, and leaves syntax errors to it.
+func tooDeep(text string) bool {
+	tokens := jsontext.NewDecoder(strings.NewReader(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	for tokens.StackDepth() <= maxDepth {
+		if _, err := tokens.ReadToken(); err != nil {
+			return false
 		}
-	case []any:
-		for _, e := range v {
-			deep = max(deep, depth(e, most-1))
-		}
-	default:
-		return 0
 	}
-	return deep + 1
+	return true
 }
 
 // nothing loads nothing: a schema that points outside itself is refused.
