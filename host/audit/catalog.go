@@ -152,7 +152,7 @@ func describe(chain string, lines [][]byte) (s segment, err error) {
 	if _, err := end.AddAll(lines); err != nil {
 		return s, err
 	}
-	s = segment{first: first.Seq, last: end.Seq(), prev: first.Prev, hash: end.Hash(), minMS: first.TimeMS, maxMS: first.TimeMS}
+	s = segment{first: first.Seq, last: end.Seq(), prev: first.Prev, hash: end.Hash(), minMS: first.TimeMS}
 	for _, line := range lines {
 		from, to, err := verifiedPeriod(line)
 		if err != nil {
