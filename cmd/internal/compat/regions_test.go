@@ -3,7 +3,10 @@
 package compat
 
 import (
+	"encoding/json"
+	"errors"
 	"fmt"
+	"os/exec"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -63,19 +66,61 @@ func (r *regional) checkCalls(proxy version) {
 	r.awaitLogged(2 * callsPerRound)
 	r.expectRound(r.startCaller(proxyOf(proxy), inside, "new-cache"), "v1-"+inside)
 	r.awaitLogged(3 * callsPerRound)
-	r.dona("attest fetch --all --out later-chains")
+	r.dona("attest fetch --all --full --out later-chains")
 	r.verifySet("later-chains", 3*callsPerRound)
 }
 
 // verifySet has the current CLI verify an attestation set, in which n calls have stayed inside the boundary.
 func (r *regional) verifySet(dir string, n int) {
 	r.t.Helper()
-	out, err := r.Run(current.program("dona"), "attest", "verify", dir, "--key", "host/data/attestation.pem", "--no-memory", "--boundary", "swiss")
-	must(r.t, err) // exit 5 if a call has left
-	if want := fmt.Sprintf(" %d recorded calls", n); !strings.Contains(string(out), want) {
-		r.t.Errorf("the verification of %s lacks %q:\n%s", dir, want, out)
+	if page := r.verifyBoundary(dir, "host/data/attestation.pem"); page.Totals.Recorded != n {
+		r.t.Errorf("%s has %d calls, want %d: %s", dir, page.Totals.Recorded, n, page.Conclusion)
 	}
 	r.verifyWithOpenSSL(dir + "/chains/pay")
+}
+
+// boundaryPage is the output of dona attest verify for a set.
+type boundaryPage struct {
+	Conclusion string
+	Totals     struct{ Recorded, Crossing, Exception, Transition int }
+	Gaps       []struct {
+		residency.Gap
+		Open bool
+	}
+}
+
+func (p boundaryPage) hasGap(reason residency.Reason) bool {
+	for _, g := range p.Gaps {
+		if g.Reason == reason {
+			return true
+		}
+	}
+	return false
+}
+
+// verifyBoundary has the current CLI verify a set in which no call has left. The verifier cannot rule
+// that out for the time of a host that did not keep track of every caller, and must then exit with 11.
+func (d *deployment) verifyBoundary(dir, key string) (page boundaryPage) {
+	t := d.t
+	t.Helper()
+	out, err := d.Run(current.program("dona"), "attest", "verify", dir, "--key", key, "--no-memory", "--boundary", "swiss", "--json")
+	if json.Unmarshal(out, &page) != nil || page.Conclusion == "" {
+		t.Fatalf("the verification of %s has no conclusion: %v", dir, err)
+	}
+	exit, failed := errors.AsType[*exec.ExitError](err)
+	inconclusive := failed && exit.ExitCode() == 11
+	if failed != inconclusive || inconclusive != page.hasGap(residency.EarlierRelease) {
+		t.Errorf("the verification of %s must fail only for the time of an earlier release, got %v:\n%s", dir, err, out)
+	}
+	if left := page.Totals.Crossing + page.Totals.Exception + page.Totals.Transition; left > 0 {
+		t.Errorf("%s has %d calls that left: %s", dir, left, page.Conclusion)
+	}
+	for _, g := range page.Gaps {
+		if g.Open && g.Risk.MayLeave() {
+			t.Errorf("%s has a gap that would spoil every later period: %+v", dir, g)
+		}
+	}
+	return page
 }
 
 // verifyWithOpenSSL checks a report with the commands in the manual.

@@ -178,8 +178,7 @@ func (c *cluster) expectNoCrossing() {
 		t.Error("the endpoints outside the boundary have served nobody, so their counts prove nothing")
 	}
 	c.dona("attest fetch --all --out chains")
-	c.dona("attest verify chains --key a/data/attestation.pem --no-memory --boundary swiss") // exit 5 if a call has left
-	if report := c.read("chains/chains/@host/report.json"); report == "" || strings.Contains(report, string(residency.OlderHost)) {
-		t.Errorf("want a chain without a gap for a host that ignores regions, got %q", report)
+	if page := c.verifyBoundary("chains", "a/data/attestation.pem"); page.Totals.Recorded == 0 || page.hasGap(residency.OlderHost) {
+		t.Errorf("want calls, and no gap for a host that ignores regions, got %+v", page)
 	}
 }

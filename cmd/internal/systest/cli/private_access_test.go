@@ -33,7 +33,7 @@ func TestRevokedAdminsTokenChangesNoFlag(t *testing.T) {
 	if flags := s.sh("dona flag list web"); strings.Contains(flags, "after") || !strings.Contains(flags, "deployed") {
 		t.Errorf("the flags are:\n%s", flags)
 	}
-	s.mustPrint(0, "apitoken.revoke", "dona attest fetch --all --out report >/dev/null; grep -rhoF apitoken.revoke report")
+	s.mustPrint(0, "apitoken.revoke", "dona attest fetch --all --full --out report >/dev/null; grep -rhoF apitoken.revoke report")
 }
 
 func TestProxyCachesServerOnlyFlagsOnlyWhileNamed(t *testing.T) {
