@@ -8,8 +8,6 @@ import (
 	"github.com/dodona-project/dodona/internal/residency"
 )
 
-// The console imports this file too, so that both classify calls and explain gaps alike.
-//
 //go:embed terms.json
 var termsJSON []byte
 
