@@ -322,7 +322,8 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 }
 
 func hasRules(s *donav1.ConfigSnapshot) bool {
-	return len(s.GetBoundaries().GetByRegion()) > 0 || len(s.GetResidency().GetAllowedRegions()) > 0
+	confined := s.GetBoundaries() != nil && !s.GetBoundaries().GetExempt()
+	return confined || len(s.GetResidency().GetAllowedRegions()) > 0
 }
 
 func sameRules(a, b *donav1.ConfigSnapshot) bool {

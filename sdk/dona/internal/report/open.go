@@ -90,7 +90,8 @@ func (r *Reporter) takeOpen(room int) (out []*donav1.OpenCalls) {
 	for service, ended := range r.ended {
 		n := min(len(ended), room/2-len(out))
 		out = append(out, ended[:n]...)
-		if r.ended[service] = ended[n:]; n == len(ended) {
+		r.ended[service] = ended[n:]
+		if n == len(ended) {
 			delete(r.ended, service)
 		}
 	}
