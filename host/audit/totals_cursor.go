@@ -25,8 +25,8 @@ func isCorrupt(err error) bool { return errors.Is(err, store.ErrDamaged) || erro
 func loadCursor(tx store.ReadTx, chain string, head uint64) (*statev1.ChainSummed, error) {
 	cursor := new(statev1.ChainSummed)
 	version, err := store.Load(tx, cursorKey(chain), cursor)
-	isEmpty := cursor.LastSeq == 0 && cursor.WaitingSinceMs == 0
-	if err == nil && (cursor.LastSeq > head || version != 0 && isEmpty) {
+	isEmpty := version != 0 && cursor.LastSeq == 0 && cursor.WaitingSinceMs == 0
+	if err == nil && (cursor.LastSeq > head || isEmpty) {
 		err = fmt.Errorf("%w: %s names no entry of its chain", store.ErrDamaged, cursorKey(chain))
 	}
 	return cursor, err

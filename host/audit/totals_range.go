@@ -43,7 +43,8 @@ func readTotal(ctx context.Context, job *summing, b *backlog, w *walk, untilMS i
 	if err == nil && t.isLost() {
 		t.endLost(b.head.Seq, [32]byte(b.head.Hash), b.head.TimeMs)
 	}
-	isCutShort := errors.Is(err, errStop) || errors.Is(err, errMoved) || ctx.Err() != nil && job.isLate()
+	metDeadline := ctx.Err() != nil && job.isLate()
+	isCutShort := errors.Is(err, errStop) || errors.Is(err, errMoved) || metDeadline
 	if err != nil && !isCutShort {
 		return nil, err
 	}

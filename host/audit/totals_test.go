@@ -2,6 +2,7 @@ package audit_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -18,6 +19,8 @@ import (
 	"github.com/dodona-project/dodona/host/internal/state/regions"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
+	"github.com/dodona-project/dodona/host/store/redis"
+	"github.com/dodona-project/dodona/host/store/redis/redistest"
 	"github.com/dodona-project/dodona/internal/attestindex"
 	"github.com/dodona-project/dodona/internal/residency"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -276,10 +279,7 @@ func TestCorruptAndExpiredMinutesAreAGap(t *testing.T) {
 			lines[i].Payload = bytes.Replace(lines[i].Payload, []byte(`"count":"1"`), []byte(`"count":"7"`), 1)
 			return lines
 		},
-		"another kind": func(lines []store.LogEntry, i int) []store.LogEntry {
-			lines[i].Payload = bytes.Replace(lines[i].Payload, []byte(residency.KindFlow), []byte("flag.set"), 1)
-			return lines
-		},
+		"missing": func(lines []store.LogEntry, i int) []store.LogEntry { return slices.Delete(lines, i, i+1) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			withTotals(t, audit.RetainOptions{}, func(t *testing.T, h summedHost) {
@@ -289,8 +289,12 @@ func TestCorruptAndExpiredMinutesAreAGap(t *testing.T) {
 				h.defineRegion()
 				h.st.set(at(6, damage))
 				h.sum()
-				totals := h.has("1-2:unavailable_entries", "3-4:2", "5-5:1", "6-6:unavailable_entries", "7-8:2")
-				for i, until := range map[int]time.Duration{0: 6 * time.Hour, 3: 36 * time.Hour} {
+				want := []string{"1-2:unavailable_entries", "3-4:2", "5-5:1", "6-6:unavailable_entries", "7-8:2"}
+				if name == "missing" { // nothing confirms the entry before it
+					want = slices.Replace(want, 2, 4, "5-6:unavailable_entries")
+				}
+				totals := h.has(want...)
+				for i, until := range map[int]time.Duration{0: 6 * time.Hour, len(want) - 2: 36 * time.Hour} {
 					if got := totals[i].Gaps[0].Span; got != (residency.Span{FromMS: 1, ToMS: start.Add(until).UnixMilli()}) {
 						t.Errorf("gap %d is %v", i, got)
 					}
@@ -420,4 +424,78 @@ func TestDeletedServicesCostNoTransactionEach(t *testing.T) {
 			t.Errorf("there are %d totals", x.Totals.Seq)
 		}
 	})
+}
+
+func TestTheJobStartsWithTheFirstRegionAndSumsEndedDays(t *testing.T) {
+	withTotals(t, audit.RetainOptions{}, func(t *testing.T, h summedHost) {
+		ctx, stop := context.WithCancel(t.Context())
+		var job sync.WaitGroup
+		defer job.Wait()
+		defer stop()
+		job.Go(func() {
+			if totals := h.Archive.Totals(); totals.Await(ctx) {
+				_ = totals.Run(ctx)
+			}
+		})
+		h.traffic(1, "web")
+		time.Sleep(time.Hour)
+		h.has()
+		h.defineRegion()
+		h.append("web", callsAt(time.Now(), 5))
+		time.Sleep(22 * time.Hour)
+		h.has("1-4:4")
+		time.Sleep(2 * time.Hour)
+		h.has("1-4:4", "5-5:5")
+	})
+}
+
+func TestConcurrentIndexesOnRedisCountEveryCallOnce(t *testing.T) {
+	target, err := redis.ParseURL("redis://" + redistest.Start(t, redistest.Safe...).Addr)
+	noError(t, err)
+	target.Cluster = "totals"
+	signer, err := audit.OpenSigner(filepath.Join(t.TempDir(), "attestation.key"), true)
+	noError(t, err)
+	var hosts []summedHost
+	for _, id := range []string{"a", "b"} {
+		st, err := redis.Open(t.Context(), redis.Options{Target: target, Dir: filepath.Join(t.TempDir(), id), CallTimeout: 10 * time.Second})
+		noError(t, err)
+		t.Cleanup(func() { _ = st.Close() })
+		redistest.Await(t, "the store is ready", func() bool { return st.Info().State == "ready" })
+		hosts = append(hosts, summedHost{archiveHost: newArchiveHost(t, &audit.Attester{Store: st, Log: audit.New("example.org"), Signer: signer}, id, audit.RetainOptions{})})
+	}
+	hosts[0].defineRegion()
+	var mu sync.Mutex
+	var indexes []*attestindex.Index
+	var running sync.WaitGroup
+	for _, h := range hosts {
+		running.Go(func() {
+			for range 10 {
+				h.append("web", callsAt(time.Now(), 1))
+				x := h.index(0)
+				mu.Lock()
+				indexes = append(indexes, x)
+				mu.Unlock()
+			}
+		})
+	}
+	running.Wait()
+	last := hosts[0].index(0)
+	if web := last.Chains[1]; web.SummedSeq != 20 {
+		t.Errorf("at the end: %+v", web)
+	}
+	totals := hosts[0].totals("", 0)
+	for _, x := range append(indexes, last) {
+		var calls uint64
+		web := x.Chains[1]
+		for _, total := range totals[:cmp.Or(x.Totals, &attestindex.Chain{}).Seq] {
+			for _, f := range total.Flows {
+				if total.LastSeq <= web.SummedSeq {
+					calls += f.Count
+				}
+			}
+		}
+		if calls != web.SummedSeq {
+			t.Errorf("%d calls for %+v", calls, web)
+		}
+	}
 }

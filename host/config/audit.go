@@ -19,7 +19,7 @@ func auditSettings() []Setting {
 			Help: "maximum size of all audit entries and evidence in the store, in MiB or GiB; the excess is archived; unlimited if 0",
 			set:  setAuditBudget},
 		{Key: "audit.expire_after", Flag: "audit-expire-after", Default: "",
-			Help: "age at which archived audit entries are permanently deleted, at least 1h; never if unset",
+			Help: "age at which archived audit entries and daily totals are permanently deleted, at least 1h; never if unset",
 			set: func(c *Config, v string) error {
 				if c.AuditExpireAfter = 0; v == "" {
 					return nil

@@ -90,7 +90,8 @@ func TestALargeTotalIsReadAsItWasWritten(t *testing.T) {
 	for i, kind := range kinds {
 		total, err := ReadTotal(entryOf(t, kind, details[i]))
 		isPart := total.Part == uint64(i+1) && total.Parts == uint64(len(kinds))
-		if err != nil || !isPart || total.Range != covered || total.Span != (Span{7, 80}) {
+		isOfRange := total.Range == covered && total.Span == Span{7, 80}
+		if err != nil || !isPart || !isOfRange {
 			t.Fatalf("entry %d: %v, %v, part %d of %d: %v", i, total.Range, total.Span, total.Part, total.Parts, err)
 		}
 		got.Append(total.Summary)

@@ -71,8 +71,8 @@ func (s Summary) Equal(other Summary) bool {
 }
 
 func (c Change) equal(other Change) bool {
-	sameEntry := c.Seq == other.Seq && c.TimeMS == other.TimeMS
-	return sameEntry && c.Kind == other.Kind && c.Actor == other.Actor && maps.Equal(c.Detail, other.Detail)
+	sameEntry := c.Seq == other.Seq && c.TimeMS == other.TimeMS && c.Kind == other.Kind
+	return sameEntry && c.Actor == other.Actor && maps.Equal(c.Detail, other.Detail)
 }
 
 // A Total is one entry of @totals. The parts of a total are consecutive entries with the same range
@@ -165,7 +165,8 @@ func ReadTotal(e *Entry) (t Total, err error) {
 	if err := cmp.Or(err, invalidRows); err != nil {
 		return t, err
 	}
-	hasRange := t.Chain != "" && t.LastHash != "" && 0 < t.FirstSeq && t.FirstSeq <= t.LastSeq
+	namesChain := t.Chain != "" && t.LastHash != ""
+	hasRange := namesChain && 0 < t.FirstSeq && t.FirstSeq <= t.LastSeq
 	if !hasRange || t.Part == 0 || t.Part > t.Parts {
 		return t, errors.New("has an invalid range or part")
 	}

@@ -1914,7 +1914,7 @@ func (x *CAStatus) GetOldLastLeafExpiresUnix() int64 {
 
 type PruneAuditRequest struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
-	Service          string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`                                                    // a service, "@host" or "@pool"; empty = all chains
+	Service          string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`                                                    // a service, "@host", "@pool" or "@totals"; empty = all chains
 	OlderThanSeconds *uint32                `protobuf:"varint,2,opt,name=older_than_seconds,json=olderThanSeconds,proto3,oneof" json:"older_than_seconds,omitempty"` // required
 	Delete           bool                   `protobuf:"varint,3,opt,name=delete,proto3" json:"delete,omitempty"`                                                     // also delete segments that contain only older entries, on all hosts
 	unknownFields    protoimpl.UnknownFields

@@ -762,7 +762,7 @@ func (x *RolloutPoint) GetStable() *VariantStats {
 
 type ListAuditEntriesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"` // a service name, "@host" or "@pool"
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"` // a service name, "@host", "@pool" or "@totals"
 	Kinds         []string               `protobuf:"bytes,2,rep,name=kinds,proto3" json:"kinds,omitempty"`     // prefixes, such as "rollout." or "flag.set"; empty = all
 	Query         string                 `protobuf:"bytes,3,opt,name=query,proto3" json:"query,omitempty"`     // part of the kind, the actor or a detail value; case-insensitive
 	Actor         string                 `protobuf:"bytes,4,opt,name=actor,proto3" json:"actor,omitempty"`     // part of the actor; case-insensitive
@@ -1082,7 +1082,7 @@ func (x *EvidenceRef) GetBytes() uint64 {
 
 type GetEvidenceRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"` // a service name, "@host" or "@pool"
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"` // a service name, "@host", "@pool" or "@totals"
 	Sha256        string                 `protobuf:"bytes,2,opt,name=sha256,proto3" json:"sha256,omitempty"`   // hex
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
