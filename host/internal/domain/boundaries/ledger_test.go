@@ -162,7 +162,7 @@ func TestOrdinaryOperationLeavesNoGap(t *testing.T) {
 		old.leave(true)
 
 		runFor(2*time.Hour, moves, next)
-		_, err := session.SweepFences(t.Context(), c.store)
+		_, err := session.SweepFences(c.t.Context(), c.store)
 		c.must(err)
 		c.expectGaps("", "disconnected shop/cut-off uncounted x1 7220s")
 		c.equal(strings.Join(second.MissingAlarms(), ""), "")
@@ -223,22 +223,22 @@ func TestMissingCallerWithLooserRules(t *testing.T) {
 		time.Sleep(time.Second)
 		alarms := strings.Join(host.MissingAlarms(), "\n")
 		if !strings.HasPrefix(alarms, "caller orders in eu-west (shop/gone) is missing") || !strings.Contains(alarms, "dona caller forget") {
-			t.Errorf("alarms: %s", alarms)
+			c.t.Errorf("alarms: %s", alarms)
 		}
 		c.equal(strings.Join(host.MissingWarnings("pay"), "\n"), alarms)
 		c.equal(strings.Join(host.MissingWarnings("other"), "\n"), "")
 
 		request := &donav1.ForgetCallersRequest{Region: "eu-west", Reason: "the machine is gone", DryRun: true}
-		_, err := host.Forget(t.Context(), "admin", request)
+		_, err := host.Forget(c.t.Context(), "admin", request)
 		c.must(err)
-		c.expectGaps("", "disconnected shop/gone crossing x1 10810s")
+		c.expectGaps("", "disconnected shop/gone crossing x0 10s\ndisconnected shop/gone uncounted x1 10810s")
 		request.DryRun = false
-		reply, err := host.Forget(t.Context(), "admin", request)
+		reply, err := host.Forget(c.t.Context(), "admin", request)
 		c.must(err)
-		c.expectGaps("disconnected shop/gone crossing x1 10810s", "")
+		c.expectGaps("disconnected shop/gone crossing x0 10s\ndisconnected shop/gone uncounted x1 10810s", "")
 		c.equal(fmt.Sprint(host.MissingAlarms(), c.entries(audit.HostChain, residency.KindForget)), "[] [map[callers:orders count:1 reason:the machine is gone]]")
-		if _, err := host.Forget(t.Context(), "admin", &donav1.ForgetCallersRequest{Ids: []string{reply.Callers[0].Id}}); !refusal.Is(err, refusal.NotFound) {
-			t.Errorf("forgetting it again: %v", err)
+		if _, err := host.Forget(c.t.Context(), "admin", &donav1.ForgetCallersRequest{Ids: []string{reply.Callers[0].Id}}); !refusal.Is(err, refusal.NotFound) {
+			c.t.Errorf("forgetting it again: %v", err)
 		}
 
 		gone.connect(host) // it is accounted for again, but does not report
@@ -264,7 +264,7 @@ func TestCallerThatMissesARevocation(t *testing.T) {
 		c.equal(fmt.Sprint(host.MissingAlarms()), "[]")
 		c.setPolicy(&donav1.SetServicePolicyRequest{CrossBoundary: new(false)})
 		time.Sleep(time.Minute)
-		c.expectGaps("", "disconnected shop/cut-off crossing x1 120s\ndisconnected shop/killed uncounted x1 180s")
+		c.expectGaps("", "disconnected shop/cut-off crossing x0 60s\ndisconnected shop/cut-off exception x1 120s\ndisconnected shop/killed uncounted x1 180s")
 		c.equal(fmt.Sprint(len(host.MissingAlarms())), "1")
 	})
 }
@@ -297,7 +297,7 @@ func TestSuccessorEndsACaller(t *testing.T) {
 		}
 		flows := c.flows()
 		time.Sleep(26 * time.Hour)
-		_, err := session.SweepFences(t.Context(), c.store)
+		_, err := session.SweepFences(c.t.Context(), c.store)
 		c.must(err)
 		late.Account.Relayed = true
 		killed.send(late)
@@ -336,7 +336,7 @@ func TestDeletedPodEndsOnlyItsCaller(t *testing.T) {
 		time.Sleep(time.Minute)
 		deleted := time.Now().Add(-30 * time.Second)
 		end := func(pod, address string, at time.Time) string {
-			n, err := host.EndPods(t.Context(), []*donav1.DeletedPod{{Pod: pod, Address: address, DeletedUnixMs: at.UnixMilli()}})
+			n, err := host.EndPods(c.t.Context(), []*donav1.DeletedPod{{Pod: pod, Address: address, DeletedUnixMs: at.UnixMilli()}})
 			c.must(err)
 			return fmt.Sprint(n)
 		}
@@ -364,7 +364,7 @@ func TestCallersWithoutAnAccount(t *testing.T) {
 		host.Confirm(xds, "pay", c.version())
 		host.Confirm(reports, "pay", c.version())
 		time.Sleep(time.Second)
-		c.expectGaps("", "no_reports 10.1.0.3 crossing x1 0s\nunconfirmed 10.2.0.2 uncounted x1 0s\nxds 10.1.0.1 uncounted x1 0s")
+		c.expectGaps("", "no_reports 10.1.0.3 crossing x0 0s\nno_reports 10.1.0.3 uncounted x1 0s\nunconfirmed 10.2.0.2 uncounted x1 0s\nxds 10.1.0.1 uncounted x1 0s")
 		leaveBroken(false)
 		host.Join(client("brief", "us-east", "10.3.0.5"), "pay", c.version())(true)
 		time.Sleep(200 * time.Second)
@@ -373,7 +373,7 @@ func TestCallersWithoutAnAccount(t *testing.T) {
 		time.Sleep(time.Second)
 		c.expectGaps(`no_reports 10.3.0.5 uncounted x1 0s
 unconfirmed 10.2.0.2 uncounted x4 200s
-xds 10.1.0.1 uncounted x4 200s`, "disconnected 10.1.0.3 crossing x1 200s")
+xds 10.1.0.1 uncounted x4 200s`, "disconnected 10.1.0.3 crossing x0 200s\ndisconnected 10.1.0.3 uncounted x1 200s")
 	})
 }
 
@@ -390,9 +390,9 @@ func TestIndexWaitsForReports(t *testing.T) {
 			c.must(err)
 			return fmt.Sprint(time.Since(start).Truncate(time.Second), " ", summarize(gaps))
 		}
-		c.equal(await(t.Context(), prompt, stalled), "5s ")
-		c.equal(await(t.Context(), prompt), "20s disconnected shop/stalled uncounted x1 0s")
-		ctx, cancel := context.WithTimeout(t.Context(), 9*time.Second)
+		c.equal(await(c.t.Context(), prompt, stalled), "5s ")
+		c.equal(await(c.t.Context(), prompt), "20s disconnected shop/stalled uncounted x1 0s")
+		ctx, cancel := context.WithTimeout(c.t.Context(), 9*time.Second)
 		defer cancel()
 		c.equal(await(ctx, prompt), "6s disconnected shop/stalled uncounted x1 20s")
 	})
@@ -442,7 +442,7 @@ func TestManyMissingCallers(t *testing.T) {
 			}
 			request.PageToken = page.NextPageToken
 		}
-		reply, err := host.Forget(t.Context(), "admin", &donav1.ForgetCallersRequest{All: true})
+		reply, err := host.Forget(c.t.Context(), "admin", &donav1.ForgetCallersRequest{All: true})
 		c.must(err)
 		c.equal(fmt.Sprint(len(listed), reply.Total, len(reply.Callers)), "2001 2001 1000")
 		c.expectGaps("disconnected  uncounted x2100 90000s", "")

@@ -135,10 +135,13 @@ func (e *Entry) recordLoss(r Report, throughMS int64) error {
 	if !b.hasRegionsSince(fromMS) {
 		return nil
 	}
-	gap, err := b.gap(e.duringLoss(r), residency.LostCalls, fromMS, toMS)
+	c := e.duringLoss(r)
+	gap, err := b.gap(c, residency.LostCalls, fromMS, toMS)
+	if err != nil {
+		return err
+	}
 	gap.Count = r.Account.Calls - have
-	b.Gaps = append(b.Gaps, gap)
-	return err
+	return b.add(c, gap)
 }
 
 // duringLoss returns the caller with every snapshot that it can have had since its stored account.

@@ -2,8 +2,11 @@ package presence
 
 import (
 	"cmp"
+	"slices"
+	"strconv"
 	"time"
 
+	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/residency"
@@ -13,14 +16,17 @@ import (
 const (
 	// stoppedKept is how long after its end a successor may deliver a caller's saved batches.
 	stoppedKept = 30 * 24 * time.Hour
-	deliveryMS  = residency.DeliverySeconds * 1000
+	// longGap is well above recordInterval, so that connected callers add no entries of their own.
+	longGap    = 5 * time.Minute
+	deliveryMS = residency.DeliverySeconds * 1000
 )
 
-// A Book changes the ledger in one transaction. Its user must add Gaps to the chain @host in the same one.
+// A Book changes the ledger in one transaction. Its user must add [Book.Gaps] to the chain @host in the same one.
 type Book struct {
 	*assessor
-	tx   store.Tx
-	Gaps []residency.Gap
+	tx       store.Tx
+	counted  []residency.Gap
+	separate []residency.Gap // pending counts would blur their times and risks
 }
 
 // OpenBook reads the regions.
@@ -46,9 +52,41 @@ func (b *Book) record(c *caller, reason residency.Reason, toMS int64) error {
 		return nil
 	}
 	gap, err := b.gap(c, reason, fromMS, toMS)
-	b.Gaps = append(b.Gaps, gap)
+	if err != nil {
+		return err
+	}
+	return b.add(c, gap)
+}
+
+func (b *Book) add(c *caller, gap residency.Gap) error {
+	parts, err := b.split(c, gap)
+	if len(parts) > 1 || gap.ToMS-gap.FromMS > longGap.Milliseconds() {
+		b.separate = append(b.separate, parts...)
+	} else {
+		b.counted = append(b.counted, parts...)
+	}
 	return err
 }
+
+// AppendLongGaps writes the gaps that need rows of their own to the chain @host.
+func (b *Book) AppendLongGaps(log *audit.Log, actor string) error {
+	for rows := range slices.Chunk(b.separate, residency.RowsPerEntry) {
+		span := residency.Span{FromMS: b.now, ToMS: b.now}
+		for _, gap := range rows {
+			span.Include(gap.Span)
+		}
+		detail := residency.GapDetail(rows)
+		detail["from_ms"], detail["to_ms"] = strconv.FormatInt(span.FromMS, 10), strconv.FormatInt(span.ToMS, 10)
+		if err := log.Append(b.tx, audit.HostChain, audit.Entry{Kind: residency.KindGap, Actor: actor, Detail: detail}); err != nil {
+			return err
+		}
+	}
+	b.separate = nil
+	return nil
+}
+
+// Gaps returns the gaps that have closed in this transaction, and are not appended yet.
+func (b *Book) Gaps() []residency.Gap { return slices.Concat(b.counted, b.separate) }
 
 // recordConnected closes the gap of a caller that sends no account, and is or has just been connected.
 // The last moments stay open: a rule of that time is no risk if the caller confirms it promptly.

@@ -30,6 +30,8 @@ const (
 	stallTime = 30 * time.Second
 	// maxWatches limits a record. The rules of a caller that has reached it count as unknown.
 	maxWatches = 4096
+	// maxInstanceLen keeps an entry of gaps below the limit of a line.
+	maxInstanceLen = 128
 )
 
 func callerKey(id string) string { return callerPrefix + id }
@@ -158,10 +160,11 @@ func (c *caller) instance() string {
 	if c.Merged != nil {
 		return ""
 	}
-	return strings.Map(func(r rune) rune {
-		if r == ',' || r == ' ' || !unicode.IsPrint(r) {
-			return '_'
+	name := strings.Map(func(r rune) rune {
+		if r < unicode.MaxASCII && (unicode.IsLetter(r) || unicode.IsDigit(r)) || strings.ContainsRune("-._:/", r) {
+			return r
 		}
-		return r
+		return '_'
 	}, cmp.Or(c.Pod, c.Machine, c.Address))
+	return name[max(0, len(name)-maxInstanceLen):] // pods differ at the end
 }

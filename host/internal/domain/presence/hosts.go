@@ -61,7 +61,7 @@ func (t *Tracker) auditHosts(ctx context.Context, s survey) error {
 				fromMS = s.now - time.Since(t.started).Milliseconds()
 			}
 			slices.Sort(reasons)
-			w.Gaps = hostGaps(slices.Compact(slices.Clone(reasons)), fromMS, w.now)
+			w.counted = hostGaps(slices.Compact(slices.Clone(reasons)), fromMS, w.now)
 			return nil
 		}); err != nil {
 			return err

@@ -169,9 +169,14 @@ func (l *Ledger) OpenGaps(tx store.ReadTx, endMS int64) ([]residency.Gap, error)
 			return nil, err
 		}
 		isIdle := !l.boundaries && c.accounted() && c.connected() // without a boundary, it need not report
-		if !isIdle || gap.Boundary != "" || gap.Risk.MayLeave() {
-			gaps = append(gaps, gap)
+		if isIdle && gap.Boundary == "" && !gap.Risk.MayLeave() {
+			continue
 		}
+		parts, err := l.split(c, gap)
+		if err != nil {
+			return nil, err
+		}
+		gaps = append(gaps, slices.DeleteFunc(parts, func(part residency.Gap) bool { return part.FromMS > endMS })...)
 	}
 	hosts, err := l.openHostGaps(tx)
 	return append(limitGaps(gaps), hosts...), err

@@ -122,7 +122,7 @@ func Warnings(tx store.ReadTx, service string) (warnings []string, err error) {
 	if err != nil || !table.Defined() {
 		return nil, err
 	}
-	hosts, err := tx.Scan(hostsIndex, 0, 0, 0)
+	hosts, err := tx.Scan(hostsIndex, 0, store.MaxScore, 0)
 	if err != nil {
 		return nil, err
 	}

@@ -82,6 +82,50 @@ func (a *assessor) gap(c *caller, reason residency.Reason, fromMS, toMS int64) (
 	return gap, nil
 }
 
+// split returns a gap with the risk at its beginning, and another from each time at which that rose.
+// A later change of the rules then does not count against an earlier period. Only the first has a count.
+func (a *assessor) split(c *caller, whole residency.Gap) (parts []residency.Gap, err error) {
+	if !whole.Risk.MayLeave() {
+		return []residency.Gap{whole}, nil
+	}
+	for fromMS := whole.FromMS; ; {
+		start, err := a.gap(c, whole.Reason, whole.FromMS, fromMS)
+		if err != nil {
+			return nil, err
+		}
+		part := whole
+		part.Risk, part.FromMS = start.Risk, fromMS
+		if len(parts) > 0 {
+			part.Count, part.LongestMS = 0, 0
+		}
+		parts = append(parts, part)
+		if part.Risk.Or(whole.Risk) == part.Risk {
+			return parts, nil
+		}
+		if fromMS, err = a.nextRise(c, whole, fromMS, part.Risk); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// nextRise bisects a gap for the first time after lowMS by which its risk was above the given one.
+func (a *assessor) nextRise(c *caller, whole residency.Gap, lowMS int64, risk residency.Risk) (int64, error) {
+	highMS := whole.ToMS
+	for highMS-lowMS > 1 {
+		middle := lowMS + (highMS-lowMS)/2
+		until, err := a.gap(c, whole.Reason, whole.FromMS, middle)
+		if err != nil {
+			return 0, err
+		}
+		if risk.Or(until.Risk) == risk {
+			lowMS = middle
+		} else {
+			highMS = middle
+		}
+	}
+	return highMS, nil
+}
+
 // openGap describes the time since a caller was last accounted for.
 func (a *assessor) openGap(c *caller) (residency.Gap, error) {
 	reason := c.reason()

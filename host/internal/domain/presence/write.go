@@ -32,14 +32,17 @@ func (t *Tracker) updateIn(ctx context.Context, st store.Store, durability store
 		if err != nil {
 			return err
 		}
-		if err := fn(&writer{book, host + " " + process, process}); err != nil || len(book.Gaps) == 0 {
+		if err := fn(&writer{book, host + " " + process, process}); err != nil {
+			return err
+		}
+		if err := book.AppendLongGaps(t.audit, "host:"+host); err != nil || len(book.Gaps()) == 0 {
 			return err
 		}
 		pending, err := t.audit.Pending(tx, audit.HostChain, "host:"+host)
 		if err != nil {
 			return err
 		}
-		for _, gap := range book.Gaps {
+		for _, gap := range book.Gaps() {
 			pending.Counts().ResidencyGap(gap)
 		}
 		return pending.Save(tx)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/domain/presence"
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -104,11 +105,20 @@ func (t *reportTx) addAccount(r *report, entry *presence.Entry) error {
 
 // auditAccounts records the gaps that the group's accounts have shown.
 func (t *reportTx) auditAccounts() error {
-	if t.book == nil || len(t.book.Gaps) == 0 {
+	if t.book == nil {
+		return nil
+	}
+	if !t.storeFull {
+		if err := t.book.AppendLongGaps(t.o.Audit, t.o.Host); corruption.Ignore(err) != nil {
+			return err
+		}
+	}
+	gaps := t.book.Gaps()
+	if len(gaps) == 0 {
 		return nil
 	}
 	return t.addCounts(&t.host, audit.HostChain, func(counts *audit.Counts) error {
-		for _, gap := range t.book.Gaps {
+		for _, gap := range gaps {
 			counts.ResidencyGap(gap)
 		}
 		return nil
