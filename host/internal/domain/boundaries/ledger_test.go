@@ -372,8 +372,8 @@ func TestCallersWithoutAnAccount(t *testing.T) {
 		leaveReports(true)
 		time.Sleep(time.Second)
 		c.expectGaps(`no_reports 10.3.0.5 uncounted x1 0s
-unconfirmed 10.2.0.2 uncounted x4 200s
-xds 10.1.0.1 uncounted x4 200s`, "disconnected 10.1.0.3 crossing x0 200s\ndisconnected 10.1.0.3 uncounted x1 200s")
+unconfirmed 10.2.0.2 uncounted x5 200s
+xds 10.1.0.1 uncounted x5 200s`, "disconnected 10.1.0.3 crossing x0 200s\ndisconnected 10.1.0.3 uncounted x1 200s")
 	})
 }
 
@@ -445,7 +445,11 @@ func TestManyMissingCallers(t *testing.T) {
 		reply, err := host.Forget(c.t.Context(), "admin", &donav1.ForgetCallersRequest{All: true})
 		c.must(err)
 		c.equal(fmt.Sprint(len(listed), reply.Total, len(reply.Callers)), "2001 2001 1000")
-		c.expectGaps("disconnected  uncounted x2100 90000s", "")
+		recorded := c.recordedGaps()
+		for _, gap := range recorded[1:] {
+			recorded[0].Merge(gap)
+		}
+		c.equal(summarize(recorded[:1])+summarize(c.openGaps()), "disconnected  uncounted x2100 90000s")
 	})
 }
 

@@ -80,8 +80,8 @@ func (t *Tracker) markNewRules(ctx context.Context) {
 			delete(t.confirmed, u.key)
 		}
 		for service, w := range u.watches {
-			hasNewRule := w.stored < newest[service] && w.version > w.stored
-			if hasNewRule || w.stored == 0 {
+			lacksRule := w.stored == 0 || w.stored < newest[service]
+			if lacksRule && w.version > w.stored {
 				t.markChanged(u.key)
 			}
 		}
