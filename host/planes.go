@@ -145,12 +145,9 @@ func (h *Host) wire() error {
 			return callers.ServingEndpoints(tx, plane, built.Config)
 		},
 	})
-	control.Reports.Observe = func(report callers.Report) {
-		tracker.Observe(report)
-		if report.Crossing != "" {
-			h.alarms.RaiseFor("crossing/"+report.Service, report.Crossing+"; see dona attest fetch --all", time.Hour)
-		}
-	}
+	control.Reports.Observe = tracker.Observe
+	control.Reports.SetSummaryInterval(c.AuditSummaryInterval)
+	control.RecordLosses = st.Cluster.RecordLosses
 	fleet := members.NewMonitor(st.Store, &h.alarms, h.log.Named("members"))
 	h.metrics.MustRegister(tracker, fleet)
 

@@ -12,6 +12,11 @@ import (
 )
 
 func (s *regionsServer) GetAttestationIndex(ctx context.Context, req *donav1.AttestationIndexRequest) (*donav1.AttestationIndexReply, error) {
+	if s.c.RecordLosses != nil {
+		if err := s.c.RecordLosses(ctx); err != nil {
+			return nil, err
+		}
+	}
 	asked := attestindex.Index{Nonce: req.Nonce, Asked: attestindex.Asked{FromUnix: req.FromUnix, ToUnix: req.ToUnix}}
 	attester := *s.c.Attester
 	attester.OpenGaps = func(ctx context.Context, issuedMS int64) ([]residency.Gap, error) {

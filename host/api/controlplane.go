@@ -49,6 +49,8 @@ type ControlPlane struct {
 	Watchers *watchers.Roster
 	// Presence records where the callers are. Optional.
 	Presence *presence.Tracker
+	// RecordLosses audits what the store has lost, if that is not done yet. Optional.
+	RecordLosses func(context.Context) error
 
 	Store    store.Store
 	Audit    *audit.Log

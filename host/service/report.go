@@ -39,6 +39,9 @@ func NewReports(plane *Plane, counter CallCounter, wall func() time.Time, reg pr
 	return r
 }
 
+// SetSummaryInterval sets how often counts are chained. Call it before the first report.
+func (r *Reports) SetSummaryInterval(interval time.Duration) { r.ingester.SummaryInterval = interval }
+
 // Reporter identifies the sender of a report.
 type Reporter struct {
 	Actor   string // its name in audit entries

@@ -547,6 +547,68 @@ func (x *RecentCrossing) GetText() string {
 	return ""
 }
 
+// store/alive: when a host last showed that it could store reports. Hosts renew it while a region
+// exists. Best-effort; times are by the store's clock.
+type Alive struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SeenMs        int64                  `protobuf:"varint,1,opt,name=seen_ms,json=seenMs,proto3" json:"seen_ms,omitempty"`
+	HasRegions    bool                   `protobuf:"varint,2,opt,name=has_regions,json=hasRegions,proto3" json:"has_regions,omitempty"`          // at that time
+	InterruptedMs int64                  `protobuf:"varint,3,opt,name=interrupted_ms,json=interruptedMs,proto3" json:"interrupted_ms,omitempty"` // seen_ms before its renewals last paused; 0 = they never have
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Alive) Reset() {
+	*x = Alive{}
+	mi := &file_state_v1_region_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Alive) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Alive) ProtoMessage() {}
+
+func (x *Alive) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_region_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Alive.ProtoReflect.Descriptor instead.
+func (*Alive) Descriptor() ([]byte, []int) {
+	return file_state_v1_region_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Alive) GetSeenMs() int64 {
+	if x != nil {
+		return x.SeenMs
+	}
+	return 0
+}
+
+func (x *Alive) GetHasRegions() bool {
+	if x != nil {
+		return x.HasRegions
+	}
+	return false
+}
+
+func (x *Alive) GetInterruptedMs() int64 {
+	if x != nil {
+		return x.InterruptedMs
+	}
+	return 0
+}
+
 var File_state_v1_region_proto protoreflect.FileDescriptor
 
 const file_state_v1_region_proto_rawDesc = "" +
@@ -590,7 +652,12 @@ const file_state_v1_region_proto_rawDesc = "" +
 	"\afrom_ms\x18\x01 \x01(\x03R\x06fromMs\x12\x13\n" +
 	"\x05to_ms\x18\x02 \x01(\x03R\x04toMs\"$\n" +
 	"\x0eRecentCrossing\x12\x12\n" +
-	"\x04text\x18\x01 \x01(\tR\x04textB\x95\x01\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\"h\n" +
+	"\x05Alive\x12\x17\n" +
+	"\aseen_ms\x18\x01 \x01(\x03R\x06seenMs\x12\x1f\n" +
+	"\vhas_regions\x18\x02 \x01(\bR\n" +
+	"hasRegions\x12%\n" +
+	"\x0einterrupted_ms\x18\x03 \x01(\x03R\rinterruptedMsB\x95\x01\n" +
 	"\fcom.state.v1B\vRegionProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -605,7 +672,7 @@ func file_state_v1_region_proto_rawDescGZIP() []byte {
 	return file_state_v1_region_proto_rawDescData
 }
 
-var file_state_v1_region_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_state_v1_region_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_state_v1_region_proto_goTypes = []any{
 	(*Regions)(nil),           // 0: state.v1.Regions
 	(*RegionState)(nil),       // 1: state.v1.RegionState
@@ -616,22 +683,23 @@ var file_state_v1_region_proto_goTypes = []any{
 	(*PastException)(nil),     // 6: state.v1.PastException
 	(*LostTime)(nil),          // 7: state.v1.LostTime
 	(*RecentCrossing)(nil),    // 8: state.v1.RecentCrossing
-	(*v1.Region)(nil),         // 9: dona.v1.Region
+	(*Alive)(nil),             // 9: state.v1.Alive
+	(*v1.Region)(nil),         // 10: dona.v1.Region
 }
 var file_state_v1_region_proto_depIdxs = []int32{
-	1, // 0: state.v1.Regions.regions:type_name -> state.v1.RegionState
-	9, // 1: state.v1.RegionState.region:type_name -> dona.v1.Region
-	3, // 2: state.v1.PastRegistrations.registrations:type_name -> state.v1.PastRegistration
-	5, // 3: state.v1.RuleHistory.tables:type_name -> state.v1.PastRegions
-	6, // 4: state.v1.RuleHistory.exceptions:type_name -> state.v1.PastException
-	6, // 5: state.v1.RuleHistory.forgotten:type_name -> state.v1.PastException
-	7, // 6: state.v1.RuleHistory.losses:type_name -> state.v1.LostTime
-	0, // 7: state.v1.PastRegions.regions:type_name -> state.v1.Regions
-	8, // [8:8] is the sub-list for method output_type
-	8, // [8:8] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	1,  // 0: state.v1.Regions.regions:type_name -> state.v1.RegionState
+	10, // 1: state.v1.RegionState.region:type_name -> dona.v1.Region
+	3,  // 2: state.v1.PastRegistrations.registrations:type_name -> state.v1.PastRegistration
+	5,  // 3: state.v1.RuleHistory.tables:type_name -> state.v1.PastRegions
+	6,  // 4: state.v1.RuleHistory.exceptions:type_name -> state.v1.PastException
+	6,  // 5: state.v1.RuleHistory.forgotten:type_name -> state.v1.PastException
+	7,  // 6: state.v1.RuleHistory.losses:type_name -> state.v1.LostTime
+	0,  // 7: state.v1.PastRegions.regions:type_name -> state.v1.Regions
+	8,  // [8:8] is the sub-list for method output_type
+	8,  // [8:8] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_region_proto_init() }
@@ -645,7 +713,7 @@ func file_state_v1_region_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_region_proto_rawDesc), len(file_state_v1_region_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

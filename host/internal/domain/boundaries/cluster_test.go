@@ -267,13 +267,27 @@ func (c *cluster) entries(chain, kind string) (details []map[string]string) {
 	return details
 }
 
+// flowRows returns the rows of pay.
+func (c *cluster) flowRows() (rows []residency.Flow) {
+	c.t.Helper()
+	for _, detail := range c.entries("pay", residency.KindFlow) {
+		c.must(residency.EachFlow(func(key string) string { return detail[key] }, func(f residency.Flow) { rows = append(rows, f) }))
+	}
+	return rows
+}
+
+// flows sums the calls to pay by their routes.
 func (c *cluster) flows() string {
 	c.t.Helper()
+	sums := map[string]residency.Flow{}
+	for _, f := range c.flowRows() {
+		key := strings.Join(f.Values(), " ")
+		f.Merge(sums[key])
+		sums[key] = f
+	}
 	var lines []string
-	for _, detail := range c.entries("pay", residency.KindFlow) {
-		c.must(residency.EachFlow(func(key string) string { return detail[key] }, func(f residency.Flow) {
-			lines = append(lines, fmt.Sprintf("%s %d/%d", strings.Join(f.Values(), " "), f.Failed, f.Count))
-		}))
+	for _, key := range slices.Sorted(maps.Keys(sums)) {
+		lines = append(lines, fmt.Sprintf("%s %d/%d", key, sums[key].Failed, sums[key].Count))
 	}
 	return strings.Join(lines, "\n")
 }

@@ -6,12 +6,10 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/internal/domain/callers"
 	"github.com/dodona-project/dodona/host/internal/domain/presence"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // withCaller starts a host to which the client a in eu-west is connected. Reports do not go through
@@ -42,11 +40,9 @@ func TestEveryCallIsCountedOnce(t *testing.T) {
 		retired.Variant = "v0"
 		batch := &donav1.StatsBatch{ReporterId: "a", Sequence: 1, Abandoned: []*donav1.CallOutcome{call("west", v, 0)},
 			Calls: []*donav1.CallOutcome{call("west", v, 1000), failed, late, retired, call("named", v, 7), call("east", v, 8), call("gone", v, 9)}}
-		var crossings []string
-		c.reports.Observe = func(report callers.Report) { crossings = append(crossings, report.Crossing) }
 		c.send(batch)
 		c.send(batch)
-		c.equal(strings.Join(crossings, "\n"), "orders in boundary eu called pay in us-east without an exception")
+		c.equal(c.crossings(), "orders in boundary eu called pay in us-east without an exception")
 		for _, name := range []string{"us", "liar", "quiet", "typo", "stranger"} {
 			c.report(name, call("central", v, 0))
 		}
@@ -132,29 +128,33 @@ func TestCallsByAnEarlierRule(t *testing.T) {
 		c.report("a", call("east", excepted, 100_000))
 		c.equal(c.flows(), `orders eu-west network eu us-east network crossing 0/100100
 orders eu-west network eu us-east network exception 0/1000
-orders eu-west network eu us-east network transition 0/10011`)
-		c.equal(c.gaps("pay"), "outdated orders eu-west 30s")
+orders eu-west network eu us-east network transition 0/10010
+orders eu-west undefined - us-east undefined unbounded 0/1`)
+		c.equal(c.datedGaps("pay"), "")
 	})
 }
 
-func TestStreamsThatOutliveARule(t *testing.T) {
+func TestStreamsWithoutAnEndpointAreGaps(t *testing.T) {
 	streams := &donav1.OpenCalls{Service: "pay", Variant: "v1", Count: 1, Streaming: true}
 	outside := &donav1.OpenCalls{Service: "pay", Variant: "v1", Count: 1, Streaming: true, OutsideBoundary: true}
 	none := &donav1.OpenCalls{Service: "pay"}
 	for name, test := range map[string]struct {
 		region        *string // stating it is optional
+		exempt        bool
 		before, after *donav1.OpenCalls
 		want          string
 	}{
-		"no region":                 {nil, streams, streams, "outdated orders eu-west 60s"},
-		"no region, new streams":    {nil, none, streams, "outdated orders eu-west 60s"},
-		"no region, closed streams": {nil, streams, none, ""},
-		"SDK":                       {new("eu-west"), streams, streams, ""},
-		"SDK cannot close":          {new("eu-west"), streams, outside, "outdated orders eu-west 60s"},
+		"no region":                 {nil, false, streams, streams, "outdated crossing eu 00:00:40.000-00:01:01.000"},
+		"no region, new streams":    {nil, false, none, streams, "outdated crossing eu 00:00:40.000-00:01:01.000"},
+		"no region, closed streams": {nil, false, streams, none, ""},
+		"SDK":                       {new("eu-west"), false, streams, streams, "unconfirmed uncounted eu 00:00:40.000-00:01:01.000"},
+		"SDK, exempt":               {new("eu-west"), true, streams, streams, "unconfirmed exception eu 00:00:40.000-00:01:01.000"},
+		"SDK cannot close":          {new("eu-west"), false, streams, outside, "outdated crossing eu 00:00:40.000-00:01:01.000"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inCluster(t, func(c *cluster) {
 				c.threeInstances()
+				c.setPolicy(&donav1.SetServicePolicyRequest{CrossBoundary: &test.exempt})
 				c.withCaller()
 				send := func(sequence uint64, open *donav1.OpenCalls) {
 					c.send(&donav1.StatsBatch{ReporterId: "a", Sequence: sequence, CallerRegion: test.region, Open: []*donav1.OpenCalls{open}})
@@ -164,7 +164,7 @@ func TestStreamsThatOutliveARule(t *testing.T) {
 				c.threeRegions()
 				time.Sleep(time.Minute)
 				send(3, test.after)
-				c.equal(c.gaps("pay"), test.want)
+				c.equal(c.datedGaps("pay"), test.want)
 			})
 		})
 	}
@@ -180,110 +180,6 @@ func TestUncountedCallsAreGaps(t *testing.T) {
 		c.equal(c.flows(), "")
 		gap := c.entries(audit.HostChain, "residency.gap")[0]
 		c.equal(gap["reason"]+" "+gap["count"], "dropped,rejected 5,3")
-	})
-}
-
-func TestCallersThatLoseContact(t *testing.T) {
-	inCluster(t, func(c *cluster) {
-		c.threeInstances()
-		c.threeRegions()
-		first, crash := c.startHost("h1")
-		second, _ := c.startHost("h2")
-		leave := map[string]func(bool){}
-		for _, region := range []string{"closes", "moves", "returns", "vanishes", "fails-over", "stays-behind"} {
-			leave[region] = first.Join(client(region, region, ""), "pay", 0)
-			c.report(region)
-		}
-		time.Sleep(time.Minute)
-		held := c.version()
-		leave["closes"](true)
-		for _, name := range []string{"moves", "returns", "vanishes"} {
-			leave[name](false)
-		}
-		time.Sleep(3 * time.Second)
-		second.Join(client("moves", "moves", ""), "pay", held)
-		time.Sleep(20 * time.Second)
-		c.setRegion("ap-south", "apac")
-		time.Sleep(time.Minute)
-		second.Join(client("returns", "returns", ""), "pay", held)
-		crash()
-		time.Sleep(7 * time.Second)
-		second.Join(client("fails-over", "fails-over", ""), "pay", c.version())
-		time.Sleep(time.Minute)
-		c.equal(c.gaps(audit.HostChain), `disconnected orders returns 10s
-disconnected orders stays-behind 10s
-disconnected orders vanishes 10s
-outdated orders returns 60s
-reconnected orders returns 80s`)
-
-		time.Sleep(25 * time.Hour)
-		c.view(func(tx store.ReadTx) error {
-			for name, want := range map[string]bool{"closes": false, "vanishes": false, "stays-behind": false, "returns": true} {
-				if _, found, err := presence.Lookup(tx, "orders/"+name); found != want {
-					c.t.Errorf("%s is remembered: %v, %v", name, found, err)
-				}
-			}
-			return nil
-		})
-	})
-}
-
-func TestCallersThatReportNothing(t *testing.T) {
-	inCluster(t, func(c *cluster) {
-		c.threeInstances()
-		c.threeRegions()
-		tracker := c.withCaller()
-		c.report("a")
-		tracker.Join(client("brief", "eu-central", ""), "pay", 0)(true)
-		tracker.Join(presence.Client{Origin: presence.Origin{Region: "us-east"}}, "pay", 0)
-		tracker.Join(presence.Client{Kind: presence.XDS, Service: "front", Origin: presence.Origin{Region: "eu-west"}}, "pay", 0)(true)
-		tracker.Join(presence.Client{Kind: presence.Ingress, Service: "edge"}, "", 0)
-		c.update(func(tx store.Tx) error {
-			if err := store.Save(tx, "host/old", &statev1.HostRecord{Id: "old"}); err != nil {
-				return err
-			}
-			return tx.IndexPut("host", "old", uint64(tx.Now().UnixMilli()))
-		})
-		time.Sleep(5 * time.Second)
-		c.equal(strings.Join(tracker.Alarms(), "\n"), "host old ignores regions, so its callers are not kept inside their boundaries: upgrade or stop it")
-		time.Sleep(time.Minute)
-		c.equal(c.gaps(audit.HostChain), `no_reports - us-east 0s
-no_reports orders eu-central 0s
-older_host - - 0s
-xds front eu-west 0s`)
-	})
-}
-
-func TestPartitionIsDatedFromTheLastContact(t *testing.T) {
-	inCluster(t, func(c *cluster) {
-		c.threeRegions()
-		first, _ := c.startHost("h1")
-		second, _ := c.startHost("h2")
-		cutAt := time.Now()
-		leave := map[string]func(bool){}
-		for _, name := range []string{"early", "prompt", "late"} {
-			caller := client(name, name, "")
-			caller.SilentSince = func() time.Time { return cutAt }
-			leave[name] = first.Join(caller, "pay", 0)
-			c.report(name)
-		}
-		time.Sleep(21 * time.Second)
-		second.Join(client("early", "early", ""), "pay", 0)
-		time.Sleep(10 * time.Second) // until the connections time out
-		for _, end := range leave {
-			end(false)
-		}
-		time.Sleep(time.Second)
-		second.Join(client("prompt", "prompt", ""), "pay", 0)
-		time.Sleep(50 * time.Second)
-		second.Join(client("late", "late", ""), "pay", 0)
-		time.Sleep(time.Second)
-		c.equal(c.gaps(audit.HostChain), `disconnected orders early 30s
-disconnected orders late 30s
-disconnected orders prompt 30s
-reconnected orders early 30s
-reconnected orders late 80s
-reconnected orders prompt 30s`)
 	})
 }
 

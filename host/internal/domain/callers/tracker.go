@@ -40,7 +40,6 @@ type Report struct {
 	Applied      []*donav1.AppliedConfig
 	Unroutable   uint32
 	Certificates []*donav1.CertificateProblem
-	Crossing     string        // describes a call that left its boundary, if there was one
 	Delay        time.Duration // for which the reporter will now report only problems
 	Arrival      time.Time     // by the clock of the calls' timestamps
 }

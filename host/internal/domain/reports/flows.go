@@ -3,9 +3,7 @@ package reports
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
-	"time"
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/domain/presence"
@@ -13,8 +11,6 @@ import (
 	"github.com/dodona-project/dodona/host/internal/state/regions"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/internal/residency"
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // While a region is defined, every reported call is counted in the audit log by its regions. That
@@ -35,155 +31,155 @@ func originFrom(ctx context.Context) *presence.Origin {
 
 // flowKeys lists the records that countFlows reads for a report.
 func (t *reportTx) flowKeys(r *report) (keys []string) {
+	keys = append(keys, regions.HistoryKey)
 	if r.origin == nil {
 		keys = append(keys, presence.Key(r.by.Name(r.id)))
 	}
 	for _, items := range r.items {
-		if len(items.flows()) == 0 || limits.Service(items.service) != nil {
+		if !items.hasFlows() || limits.Service(items.service) != nil {
 			continue
 		}
 		keys = append(keys, audit.PendingKeys(items.service, t.o.Host)...)
 		for _, item := range items.flows() {
 			keys = append(keys, t.o.Services.EndpointKey(items.service, item.endpoint))
 		}
+		for _, calls := range items.open {
+			if calls.EndpointId != "" {
+				keys = append(keys, t.o.Services.EndpointKey(items.service, calls.EndpointId))
+			}
+		}
 	}
 	return keys
 }
 
-// flowItem is the sum of a report's calls that agree in all that their classification depends on.
-type flowItem struct {
-	flowKey
-	count, failed uint64
-}
-
-type flowKey struct {
-	caller, endpoint string
-	version          uint64
-	second           int64
-	lastResort       bool
-}
-
-// flows returns the sums of the valid calls. A cluster without regions never works them out.
-func (s *serviceItems) flows() []flowItem {
-	if s.summed != nil {
-		return s.summed
-	}
-	index := map[flowKey]int{}
-	add := func(calls []*donav1.CallOutcome, abandoned bool) {
-		for _, c := range calls {
-			key := flowKey{c.CallerService, c.EndpointId, c.ConfigVersion, c.UnixMs / 1000, c.LastResort}
-			at, found := index[key]
-			if !found {
-				at = len(s.summed)
-				index[key] = at
-				s.summed = append(s.summed, flowItem{flowKey: key})
-			}
-			s.summed[at].count += uint64(max(c.Count, 1))
-			if abandoned || !c.Success {
-				s.summed[at].failed += uint64(max(c.Count, 1))
-			}
-		}
-	}
-	add(s.calls, false)
-	add(s.late, false)
-	add(s.abandoned, true)
-	add(s.lateAbandoned, true)
-	return s.summed
-}
-
 // countFlows counts the calls of a report that is not a replay.
 func (t *reportTx) countFlows(r *report) error {
-	caller, err := t.placeReporter(r)
+	if r.dropped == 0 && !slices.ContainsFunc(r.items, (*serviceItems).hasFlows) {
+		return nil
+	}
+	f, err := t.newReportFlows(r)
 	if err != nil {
 		return err
 	}
-	var rejected uint64
-	name := r.by.Service
 	for _, items := range r.items {
-		s, err := t.service(r.by, items.service)
-		if err != nil {
+		if err := f.countService(items); err != nil {
 			return err
-		}
-		uncounted, err := t.countServiceFlows(r, s, items, caller)
-		if err != nil {
-			return err
-		}
-		if err := t.countOldStreams(r, s, items, caller); err != nil {
-			return err
-		}
-		rejected += uncounted + items.invalidCalls
-		for _, item := range items.flows() {
-			name = cmp.Or(name, item.caller)
 		}
 	}
-	if rejected+r.dropped == 0 {
-		return nil
+	return f.addHostGap(residency.Dropped, f.unseen(nil, 0, f.times.covered), r.dropped, residency.Uncounted)
+}
+
+func (t *reportTx) reporterOrigin(r *report) (presence.Origin, error) {
+	if r.origin != nil {
+		return *r.origin, nil
 	}
-	return t.addCounts(&t.host, audit.HostChain, func(counts *audit.Counts) error {
-		for reason, n := range map[residency.Reason]uint64{residency.Rejected: rejected, residency.Dropped: r.dropped} {
-			if n > 0 {
-				counts.ResidencyGap(residency.Gap{Reason: reason, Caller: name, CallerRegion: caller.Region, Count: n})
-			}
-		}
-		return nil
-	})
+	origin, _, err := presence.Lookup(t.tx, r.by.Name(r.id))
+	return origin, err
 }
 
 func (t *reportTx) placeReporter(r *report) (regions.Place, error) {
-	if r.origin != nil {
-		return r.origin.Place(t.regions), nil
-	}
-	origin, _, err := presence.Lookup(t.tx, r.by.Name(r.id))
+	origin, err := t.reporterOrigin(r)
 	return origin.Place(t.regions), err
 }
 
-// countServiceFlows returns how many calls it could not count. s is nil if the reporter may not
-// report about the service.
-func (t *reportTx) countServiceFlows(r *report, s *reportedService, items *serviceItems, caller regions.Place) (uncounted uint64, err error) {
-	for _, item := range items.flows() {
-		uncounted += item.count
-	}
-	if s == nil || uncounted == 0 {
-		return uncounted, nil
-	}
-	now := t.tx.Now().UnixMilli()
-	clockOffset := now - t.o.Wall().UnixMilli()
-	err = t.addCounts(&s.chain, items.service, func(counts *audit.Counts) error {
-		for _, item := range items.flows() {
-			endpoint, err := t.placeEndpoint(s, items.service, item.flowKey)
-			if err != nil {
-				return err
-			}
-			call := regions.Call{Caller: caller, Endpoint: endpoint, Version: item.version, UnixMS: now}
-			if item.second > 0 {
-				call.UnixMS = min(now, item.second*1000+clockOffset)
-			}
-			name := cmp.Or(r.by.Service, item.caller)
-			result := t.regions.Classify(s.Rule, call)
-			if result == residency.Crossing {
-				r.result.crossing(items.service, name, caller, endpoint)
-			}
-			counts.Flow(residency.Flow{Count: item.count, Failed: item.failed, Span: residency.Span{FromMS: call.UnixMS, ToMS: call.UnixMS}, Route: residency.Route{
-				Caller: name, CallerRegion: caller.Region, CallerSource: caller.Source, Boundary: caller.Boundary,
-				EndpointRegion: endpoint.Region, EndpointSource: endpoint.Source, Result: result,
-			}}, time.Minute)
-			if missed := t.regions.MissedRule(s.Rule, item.version); missed != 0 && call.UnixMS > missed {
-				counts.ResidencyGap(residency.Gap{Reason: residency.Outdated, Caller: name, CallerRegion: caller.Region, Count: 1, LongestMS: uint64(call.UnixMS - missed)})
-			}
-		}
-		uncounted = 0
-		return nil
-	})
-	return uncounted, err
+// reportFlows counts the flows and gaps of one report.
+type reportFlows struct {
+	*reportTx
+	report *report
+	caller string // its service; empty = unknown
+	origin regions.Origin
+	place  regions.Place // by the current regions
+	times  callTimes
 }
 
-// crossing notes a call that left its boundary, for the alarm.
-func (r *reportResult) crossing(service, name string, caller, endpoint regions.Place) {
-	for i := range r.seen {
-		if r.seen[i].Service == service {
-			r.seen[i].Crossing = fmt.Sprintf("%s in boundary %s called %s in %s without an exception", cmp.Or(name, "a caller"), caller.Boundary, service, endpoint.Region)
+func (t *reportTx) newReportFlows(r *report) (*reportFlows, error) {
+	origin, err := t.reporterOrigin(r)
+	if err == nil && t.timeline == nil {
+		t.timeline, err = regions.LoadTimeline(t.tx)
+	}
+	f := &reportFlows{
+		reportTx: t, report: r, caller: r.by.Service, origin: regions.Origin(origin), place: origin.Place(t.regions),
+		times: newCallTimes(r, t.tx.Now(), t.o.Wall()),
+	}
+	for _, items := range r.items {
+		for _, item := range items.flows() {
+			f.caller = cmp.Or(f.caller, item.caller)
 		}
 	}
+	return f, err
+}
+
+// hadRegions reports whether calls of some time are counted.
+func (f *reportFlows) hadRegions(span residency.Span) bool {
+	return f.regions.Defined() || f.timeline.DefinedAt(span.FromMS) || f.timeline.DefinedAt(span.ToMS)
+}
+
+// unseen describes calls of the reporter to some services. version is that of their snapshot. If it
+// is 0, the reporter had the rules that applied when the span began, or older ones that it has
+// reported. Package presence records the gap of a caller that has missed a rule without saying so.
+func (f *reportFlows) unseen(services []string, version uint64, span residency.Span) regions.Unseen {
+	u := regions.Unseen{Origin: f.origin, Services: services, OldestVersion: version, Span: span}
+	if version != 0 {
+		return u
+	}
+	u.OldestVersion, u.HasAccount = f.timeline.VersionAt(span.FromMS), true
+	if reported := f.report.account.GetOldestVersion(); reported != 0 {
+		u.OldestVersion = min(u.OldestVersion, reported)
+	}
+	for _, service := range f.report.account.GetExemptServices() {
+		if len(services) == 0 || slices.Contains(services, service) {
+			u.ExemptServices = append(u.ExemptServices, service)
+		}
+	}
+	return u
+}
+
+func (f *reportFlows) gap(reason residency.Reason, u regions.Unseen, count uint64) (gap residency.Gap, err error) {
+	gap = residency.Gap{Reason: reason, Caller: f.caller, CallerRegion: f.place.Region, Count: count, Span: u.Span}
+	gap.Risk, gap.Boundary, err = f.timeline.Assess(u)
+	return gap, err
+}
+
+// addHostGap records a gap with the assessed risk, or with known if that is more serious.
+func (f *reportFlows) addHostGap(reason residency.Reason, u regions.Unseen, count uint64, known residency.Risk) error {
+	if count == 0 || !f.hadRegions(u.Span) {
+		return nil
+	}
+	gap, err := f.gap(reason, u, count)
+	if err != nil {
+		return err
+	}
+	gap.Risk = gap.Risk.Or(known)
+	return f.addCounts(&f.host, audit.HostChain, func(counts *audit.Counts) error {
+		counts.ResidencyGap(gap)
+		return nil
+	})
+}
+
+// countService counts the items of one service. Calls that it cannot count become a gap.
+func (f *reportFlows) countService(items *serviceItems) error {
+	if !items.hasFlows() {
+		return nil
+	}
+	s, err := f.service(f.report.by, items.service)
+	if err != nil {
+		return err
+	}
+	flows := &serviceFlows{reportFlows: f, items: items, target: s}
+	counted := false
+	if s != nil { // else the reporter may not report about it
+		err = f.addCounts(&s.chain, items.service, func(counts *audit.Counts) error {
+			counted = true
+			return flows.count(counts)
+		})
+	}
+	if err == nil && !counted {
+		err = flows.rejectAll()
+	}
+	if err != nil {
+		return err
+	}
+	return flows.reject(items.invalidCalls, 0, f.times.covered, residency.Uncounted)
 }
 
 // addCounts lets add count in a chain, unless that is corrupt. In a full store, counts for which
@@ -207,48 +203,4 @@ func (t *reportTx) loadChain(c *chain, name string) (err error) {
 		c.loaded = true
 	}
 	return corruption.Ignore(err)
-}
-
-// placeEndpoint returns where an endpoint was in the caller's snapshot. A registration that came
-// later says nothing about that.
-func (t *reportTx) placeEndpoint(s *reportedService, service string, call flowKey) (regions.Place, error) {
-	unknown := regions.Place{Source: residency.Unknown}
-	if call.endpoint == "" {
-		return unknown, nil
-	}
-	current, loaded := s.registrations[call.endpoint]
-	if !loaded {
-		registration, err := t.o.Services.Registration(t.tx, service, call.endpoint, s.Version)
-		if err != nil {
-			return unknown, err
-		}
-		if registration != nil {
-			current = &placedRegistration{registration, t.regions.Endpoint(registration.Region, registration.Address)}
-		}
-		if s.registrations == nil {
-			s.registrations = map[string]*placedRegistration{}
-		}
-		s.registrations[call.endpoint] = current
-	}
-	if current != nil && current.AfterVersion < call.version {
-		return current.place, nil
-	}
-	past, err := regions.Past(t.tx, service, call.endpoint)
-	for _, registration := range slices.Backward(past) {
-		if registration.AfterVersion >= call.version {
-			continue
-		}
-		place := t.regions.Endpoint(registration.Region, registration.Address)
-		doubtful := place.Source == residency.Conflict || place.Source == residency.Unknown
-		if call.lastResort && !doubtful {
-			place.Source = residency.Silent
-		}
-		return place, nil
-	}
-	return unknown, err
-}
-
-type placedRegistration struct {
-	*statev1.PastRegistration
-	place regions.Place
 }

@@ -98,8 +98,10 @@ func splitBatch(b *donav1.StatsBatch, wall time.Time) (all []*serviceItems) {
 		}
 	}
 	for _, c := range b.Open {
-		if accept(c.GetService(), latest, limits.OptionalName(c.GetVariant()) == nil && uint64(c.GetCount()) <= limits.CountPerItem, false) {
+		if accept(c.GetService(), latest, validOpen(c), false) {
 			s.open = append(s.open, c)
+		} else {
+			s.invalidCalls += uint64(c.GetCount())
 		}
 	}
 	for _, a := range b.Applied {
@@ -193,6 +195,12 @@ func validCall(c *donav1.CallOutcome) bool {
 		limits.Text(c.Code, limits.CodeLen) == nil && limits.Text(c.Route, maxRouteLen) == nil &&
 		limits.Text(c.Sample.GetRoute(), classify.MaxRouteLen) == nil && c.Sample.GetBasisPoints() <= comparison.FullShare &&
 		c.LatencyUs <= limits.LatencyUs && uint64(c.Count) <= limits.CountPerItem && validLatencies(c)
+}
+
+func validOpen(c *donav1.OpenCalls) bool {
+	return c != nil && limits.OptionalName(c.Variant) == nil && uint64(c.Count) <= limits.CountPerItem &&
+		(c.EndpointId == "" || limits.ID(c.EndpointId) == nil) &&
+		(c.CallerService == "" || limits.Service(c.CallerService) == nil)
 }
 
 func validLatencies(c *donav1.CallOutcome) bool {

@@ -45,6 +45,9 @@ type Options struct {
 
 // An Ingester counts reports. It is safe for concurrent use.
 type Ingester struct {
+	// SummaryInterval is how often counts are chained; 0 = every minute. Set it before the first report.
+	SummaryInterval time.Duration
+
 	o          Options
 	rollouts   rolloutCounter // o.Counter, if it is one
 	dropped    *prometheus.CounterVec

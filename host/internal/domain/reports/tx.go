@@ -28,8 +28,9 @@ type reportTx struct {
 	storeFull bool // only counters may be written, no audit entries
 	services  map[string]*reportedService
 	regions   *regions.Table
-	host      chain          // for the gaps that concern no one service
-	book      *presence.Book // nil until a report has an account
+	timeline  *regions.Timeline // nil until a report has flows
+	host      chain             // for the gaps that concern no one service
+	book      *presence.Book    // nil until a report has an account
 }
 
 // chain has the pending counts of an audit chain, once they are loaded.
@@ -55,7 +56,7 @@ type reportedService struct {
 	stats    []stats // not written yet
 
 	typeErrors    uint64
-	registrations map[string]*placedRegistration // by endpoint ID; nil for one that is not registered
+	registrations map[string]*statev1.PastRegistration // by endpoint ID; nil for one that is not registered
 }
 
 func (t *reportTx) run(group []*report) error {

@@ -37,9 +37,7 @@ func (n *Node) RecordAdoption(ctx context.Context) error {
 		if err := saveRestore(tx, false); err != nil {
 			return err
 		}
-		return n.o.Audit.Append(tx, audit.HostChain, audit.Entry{Kind: "store.adopt", Actor: a.Actor, Detail: map[string]string{
-			"reason": a.Reason, "found": a.Found, "generation": strconv.FormatUint(a.Generation, 10),
-		}})
+		return n.recordLoss(tx, a.Actor, map[string]string{"reason": a.Reason, "found": a.Found, "generation": strconv.FormatUint(a.Generation, 10)}, false)
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/store"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -37,10 +38,19 @@ func loadRestored(tx store.ReadTx) (*statev1.Restored, error) {
 	return record, err
 }
 
-// RecordRestore notes that the store's data comes from a backup, until Release.
+// RecordRestore notes that the store's data comes from a backup, until Release, and audits
+// the loss of what was written since.
 func (n *Node) RecordRestore(ctx context.Context) error {
 	return n.store.Update(ctx, store.Hard, func(tx store.Tx) error {
-		return saveRestore(tx, true)
+		peers, err := n.Peers(tx) // only one host has the mark of a restore, and it may not start first
+		if corruption.Ignore(err) != nil {
+			return err
+		}
+		if err := saveRestore(tx, true); err != nil {
+			return err
+		}
+		detail := map[string]string{"reason": "a backup was restored", "found": "a backup"}
+		return n.recordLoss(tx, "host:"+n.o.HostID, detail, len(peers) > 0)
 	})
 }
 

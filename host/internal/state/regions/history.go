@@ -97,6 +97,13 @@ func appendEra(eras []era, next era) []era {
 	return append(eras, next)
 }
 
+// CheckHistory returns [store.ErrDamaged] if the history is corrupt. The next change of the regions
+// replaces it.
+func CheckHistory(tx store.ReadTx) error {
+	_, err := store.Load(tx, HistoryKey, new(statev1.RuleHistory))
+	return err
+}
+
 // editHistory changes the record, and then drops its oldest parts until it is within its limits.
 func editHistory(tx store.Tx, edit func(*statev1.RuleHistory)) error {
 	state := new(statev1.RuleHistory)

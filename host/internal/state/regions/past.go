@@ -14,8 +14,8 @@ import (
 const (
 	pastIndex  = "past"
 	pastPrefix = "past/"
-	pastKept   = 24 * time.Hour // after an endpoint last left or moved
-	maxPast    = 16             // registrations of one ID
+	pastKept   = 7 * 24 * time.Hour // after an endpoint last left or moved, or had a stream open
+	maxPast    = 16                 // registrations of one ID
 )
 
 // Remember records a registration that has ended.
@@ -25,11 +25,15 @@ func Remember(tx store.Tx, service, id string, r *statev1.PastRegistration) erro
 		return err
 	}
 	past = append(past, r)
-	member := service + "/" + id
-	if err := tx.IndexPut(pastIndex, member, uint64(tx.Now().UnixMilli())); err != nil {
+	if err := KeepPast(tx, service, id); err != nil {
 		return err
 	}
-	return store.Save(tx, pastPrefix+member, &statev1.PastRegistrations{Registrations: past[max(0, len(past)-maxPast):]})
+	return store.Save(tx, pastPrefix+service+"/"+id, &statev1.PastRegistrations{Registrations: past[max(0, len(past)-maxPast):]})
+}
+
+// KeepPast renews the time for which an endpoint's earlier registrations are kept.
+func KeepPast(tx store.Tx, service, id string) error {
+	return tx.IndexPut(pastIndex, service+"/"+id, uint64(tx.Now().UnixMilli()))
 }
 
 // Past returns an endpoint's earlier registrations, oldest first. A corrupt record has none.

@@ -81,3 +81,32 @@ func (l *Timeline) eraOf(version uint64) int {
 	}
 	return 0
 }
+
+// eraAt returns the index of the era that has a time.
+func (l *Timeline) eraAt(unixMS int64) int {
+	for i, e := range slices.Backward(l.eras) {
+		if e.FromMS <= unixMS {
+			return i
+		}
+	}
+	return 0
+}
+
+// knownFrom returns the table of an era or, if that is unknown, the next one that is known.
+func (l *Timeline) knownFrom(index int) *Table {
+	for _, e := range l.eras[index:] {
+		if !e.unknown {
+			return e.table
+		}
+	}
+	return nil
+}
+
+// VersionAt returns the version of the regions at a time, or 0 if there were none or that is unknown.
+func (l *Timeline) VersionAt(unixMS int64) uint64 { return l.eras[l.eraAt(unixMS)].table.Version() }
+
+// DefinedAt reports whether any region was defined at a time, or may have been.
+func (l *Timeline) DefinedAt(unixMS int64) bool {
+	e := l.eras[l.eraAt(unixMS)]
+	return e.unknown || e.table.Defined()
+}

@@ -112,6 +112,7 @@ func (h *Handle) Loops(address string, caKeys func() []string) []loop.Loop {
 		loop.New("gap", func(ctx context.Context) error { return h.Cluster.CloseGap(ctx, h.config.RestartGrace) }),
 		loop.New("members", func(ctx context.Context) error { return h.Cluster.RunMembership(ctx, address, caKeys) }),
 		loop.New("adoptions", h.Cluster.RecordAdoptions),
+		loop.New("alive", h.Cluster.RunAlive),
 		loop.New("replicas", h.Cluster.RecordReplicas),
 		loop.New("clock", h.Cluster.WatchClock),
 	}

@@ -37,6 +37,7 @@ func Loops(o Options) []loop.Loop {
 		loop.New("last resort", o.watchLastResort),
 		loop.New("revoked endpoints", o.evictRevoked),
 		loop.New("regions", o.followRegions),
+		loop.New("crossings", o.followCrossings),
 		loop.New("collector", o.removeInactive),
 	}
 }
