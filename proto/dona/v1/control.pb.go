@@ -10064,7 +10064,7 @@ func (x *ListServicesReply) GetServices() []string {
 
 type AttestationRequest struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
-	Service         string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`                                         // a service name, or "@host" or "@pool" for those audit chains
+	Service         string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`                                         // a service name, or "@host", "@pool" or "@totals" for those audit chains
 	FromUnix        int64                  `protobuf:"varint,2,opt,name=from_unix,json=fromUnix,proto3" json:"from_unix,omitempty"`                      // 0 = beginning of the log
 	ToUnix          int64                  `protobuf:"varint,3,opt,name=to_unix,json=toUnix,proto3" json:"to_unix,omitempty"`                            // 0 = now
 	Nonce           string                 `protobuf:"bytes,4,opt,name=nonce,proto3" json:"nonce,omitempty"`                                             // echoed in the report

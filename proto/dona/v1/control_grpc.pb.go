@@ -439,7 +439,8 @@ type ControlPlaneClient interface {
 	// Durability: durable, including every entry that the report covers.
 	//
 	// Audit: `attestation.issued`, unless the request continues with from_seq and the
-	// newest entry already records an attestation for the same caller.
+	// newest entry already records an attestation for the same caller. A report of `@totals` is
+	// recorded in `@host`.
 	GetAttestation(ctx context.Context, in *AttestationRequest, opts ...grpc.CallOption) (*AttestationReply, error)
 }
 
@@ -1115,7 +1116,8 @@ type ControlPlaneServer interface {
 	// Durability: durable, including every entry that the report covers.
 	//
 	// Audit: `attestation.issued`, unless the request continues with from_seq and the
-	// newest entry already records an attestation for the same caller.
+	// newest entry already records an attestation for the same caller. A report of `@totals` is
+	// recorded in `@host`.
 	GetAttestation(context.Context, *AttestationRequest) (*AttestationReply, error)
 	mustEmbedUnimplementedControlPlaneServer()
 }

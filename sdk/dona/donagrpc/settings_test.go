@@ -88,7 +88,8 @@ func TestEveryGRPCOptionIsClassified(t *testing.T) {
 		"replaced under WithMTLS, as package mtls tests": `WithTransportCredentials WithCredentialsBundle WithInsecure`,
 		"runs before the pick, or only observes": `WithUnaryInterceptor WithStreamInterceptor WithChainUnaryInterceptor
 			WithChainStreamInterceptor WithStatsHandler WithChannelzParentID`,
-		"each attempt has its own pick": `WithMaxCallAttempts`,
+		"each attempt has its own pick":                               `WithMaxCallAttempts`,
+		"only for balancers that ask for it, which this one does not": `WithClientConnProvider`,
 		"affects when a connection is opened or closed, but not to where": `WithBlock WithTimeout WithReturnConnectionError
 			FailOnNonTempDialError WithBackoffConfig WithBackoffMaxDelay WithConnectParams WithKeepaliveParams`,
 		"affects what is sent on a picked connection": `WithCodec WithCompressor WithDecompressor WithDefaultCallOptions
