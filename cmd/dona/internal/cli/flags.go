@@ -110,11 +110,16 @@ func flagError(err error) string {
 		}
 	case "uint", "uint32", "uint64":
 		why = "must be a non-negative integer"
-		if errors.Is(bad, strconv.ErrRange) {
+		if isDecimal(bad.GetValue()) { // pflag hides the cause
 			why = "is too large"
 		}
 	}
 	return fmt.Sprintf("--%s %s, got %s", bad.GetFlag().Name, why, limits.Quote(bad.GetValue()))
+}
+
+// isDecimal reports whether text is a decimal number of any size. A leading 0 would make it octal.
+func isDecimal(text string) bool {
+	return text != "" && text[0] != '0' && strings.Trim(text, "0123456789") == ""
 }
 
 func (o *onceValue) Set(text string) error {
