@@ -2,13 +2,14 @@ package attest
 
 import (
 	"bytes"
-	"compress/gzip"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"strings"
+
+	"github.com/klauspost/compress/gzip"
 )
 
 // NonceFile is the file in which the client that fetched a directory of reports saved its

@@ -30,6 +30,7 @@ type Chain struct {
 	// MissingThrough is the last of the archived or expired entries that the host could not
 	// include and that may be in the period, or 0.
 	MissingThrough uint64
+	Expired        bool  // those were deleted on purpose, and not lost
 	FirstMS        int64 // with MissingThrough, the time from which everything is known; 0 if there is none
 	Continued      bool  // the chain or, failing that, its totals were compared with a checkpoint
 	CheckedTotals  int   // that were compared with their minutes

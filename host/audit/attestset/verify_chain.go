@@ -210,8 +210,11 @@ func startOf(e *residency.Entry) int64 { return e.Span().FromMS }
 // noteMissing sets MissingThrough and FirstMS from the first report of a part.
 func (c *chainCheck) noteMissing(part part, first *attest.Report, timeOf func(*residency.Entry) int64) {
 	c.result.MissingThrough = c.missingThrough(part, first)
+	c.result.Expired = c.result.MissingThrough != 0 && c.result.MissingThrough <= c.plan.ExpiredSeq
 	var entry residency.Entry
-	if len(first.Entries) > 0 && entry.Parse(first.FirstSeq, first.Entries[0]) == nil {
+	if c.result.Expired && c.plan.ExpiredMS != 0 {
+		c.result.FirstMS = c.plan.ExpiredMS + 1
+	} else if len(first.Entries) > 0 && entry.Parse(first.FirstSeq, first.Entries[0]) == nil {
 		c.result.FirstMS = timeOf(&entry)
 	}
 }

@@ -19,6 +19,8 @@ type Collector struct {
 
 	// knownMS is the time before which entries are unavailable, so that not even the rules are known.
 	knownMS int64
+	// retainedMS is the time from which no entry that the report needs has expired.
+	retainedMS int64
 
 	mu     sync.Mutex
 	chains map[string]*chainSums
@@ -49,7 +51,7 @@ func (c *Collector) chain(name string) *chainSums {
 }
 
 // unavailable notes that a chain lacks its entries before firstMS, or all of them if that is 0.
-func (c *Collector) unavailable(chain string, firstMS int64) {
+func (c *Collector) unavailable(chain string, firstMS int64, expired bool) {
 	if chain == attest.PoolChain { // it has neither calls nor rules
 		return
 	}
@@ -59,6 +61,11 @@ func (c *Collector) unavailable(chain string, firstMS int64) {
 	}
 	gap := Gap{Reason: residency.Unavailable, Service: chain, Risk: residency.MayCross}
 	gap.Span = Span{FromMS: c.asked.FromMS, ToMS: max(c.asked.FromMS, firstMS-1)}
+	if expired {
+		c.retainedMS = max(c.retainedMS, firstMS)
+	} else { // the default period begins after expired entries, but must not hide lost ones
+		gap.ToMS = max(gap.ToMS, firstMS)
+	}
 	c.chain(chain).gaps[gap] = &gap
 }
 
@@ -74,7 +81,7 @@ func (c *Collector) Report(boundary string) (*Report, error) {
 	changes := c.chain(attest.HostChain).changes
 	slices.SortStableFunc(changes, func(a, b Change) int { return cmp.Compare(a.Seq, b.Seq) })
 	if r.defaultStart {
-		r.FromMS = min(c.defaultStart(changes, boundary), r.ToMS)
+		r.FromMS = min(max(c.defaultStart(changes, boundary), c.retainedMS), r.ToMS)
 	}
 	for _, s := range c.chains {
 		r.addSums(s)

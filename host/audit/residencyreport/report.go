@@ -94,7 +94,7 @@ func Build(ctx context.Context, set *attestset.Set, o attestset.Options, boundar
 	}
 	for _, chain := range chains {
 		if chain.MissingThrough != 0 {
-			c.unavailable(chain.Service, chain.FirstMS)
+			c.unavailable(chain.Service, chain.FirstMS, chain.Expired)
 		}
 	}
 	r, err := c.Report(boundary)

@@ -45,8 +45,10 @@ type cluster struct {
 	dir        string
 	address    string
 	attester   *audit.Attester
-	elapsed    atomic.Int64 // since june
-	throttled  atomic.Int64 // the next requests for a report that exceed the rate limit
+	elapsed    atomic.Int64                           // since june
+	throttled  atomic.Int64                           // the next requests for a report that exceed the rate limit
+	onRequest  func(*donav1.AttestationRequest) error // may be nil; its error is the reply
+	sumsToHead bool                                   // for an index, as a host does if it has the time
 	regions    map[string]attestindex.Region
 	exceptions map[string]bool
 	services   map[string]bool
@@ -76,6 +78,11 @@ func (c *cluster) GetAttestation(ctx context.Context, req *donav1.AttestationReq
 	if c.throttled.Add(-1) >= 0 {
 		return nil, status.Error(codes.ResourceExhausted, "too many calls")
 	}
+	if c.onRequest != nil {
+		if err := c.onRequest(req); err != nil {
+			return nil, err
+		}
+	}
 	signed, err := c.attester.Attest(ctx, operator, audit.Question{
 		Chain: req.Service, FromUnix: req.FromUnix, ToUnix: req.ToUnix, FromSeq: req.FromSeq, Nonce: req.Nonce, MaxEntries: req.MaxEntries,
 	})
@@ -85,7 +92,11 @@ func (c *cluster) GetAttestation(ctx context.Context, req *donav1.AttestationReq
 func (c *cluster) GetAttestationIndex(ctx context.Context, req *donav1.AttestationIndexRequest) (*donav1.AttestationIndexReply, error) {
 	asked := attestindex.Index{Nonce: req.Nonce, Asked: attestindex.Asked{FromUnix: req.FromUnix, ToUnix: req.ToUnix}}
 	services := func(store.ReadTx) ([]string, error) { return slices.Collect(maps.Keys(c.services)), nil }
-	index, signature, err := c.attester.SignIndex(ctx, asked, services, func(_ store.ReadTx, x *attestindex.Index) error {
+	attester := *c.attester
+	if !c.sumsToHead {
+		attester.Archive = nil
+	}
+	index, signature, err := attester.SignIndex(ctx, asked, services, func(_ store.ReadTx, x *attestindex.Index) error {
 		x.Regions, x.Exceptions = slices.Collect(maps.Values(c.regions)), slices.Collect(maps.Keys(c.exceptions))
 		return nil
 	})

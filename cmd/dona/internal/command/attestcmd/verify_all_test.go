@@ -216,7 +216,8 @@ func TestUnavailableEntriesAreAGapOnlyInsideThePeriod(t *testing.T) {
 		c.check(err)
 		for _, period := range [][]string{nil, {"--from", "2026-06-05"}, {"--from", "2026-06-05", "--to", "2026-06-12"}} {
 			r, page := c.report(c.fetch(period...), 0)
-			if !strings.Contains(r.Conclusion, "the record has gaps") || !strings.Contains(page, "Part of the log is unavailable") {
+			wantGap := period != nil || !remove // the default period begins after expired entries
+			if r.MayHaveLeft != wantGap || strings.Contains(page, "Part of the log is unavailable") != wantGap {
 				t.Errorf("deleted %t, period %v: %s", remove, period, r.Conclusion)
 			}
 		}
