@@ -352,6 +352,7 @@ func TestSeen(t *testing.T) {
 		}
 		return r
 	}
+	sameTime := func(r *Report) *Report { r.IssuedMS = seen.IssuedMS; return r }
 	earlier := func(r *Report) *Report { r.IssuedMS, r.Nonce = seen.IssuedMS-1, "n-0"; return r }
 	later := func(r *Report) *Report { r.IssuedMS, r.Nonce = seen.IssuedMS+1, "n-2"; return r }
 	for _, tc := range []struct {
@@ -373,7 +374,7 @@ func TestSeen(t *testing.T) {
 		}(), false, "events up to entry 11: they are archived", false},
 		{"a gap that is accepted", later(from(12, 20)), true, "entries 11 to 11", false},
 		{"a cut tail", later(upTo(9)), false, "the log was truncated", true},
-		{"a cut tail at the same time", upTo(9), false, "the log was truncated", true},
+		{"a cut tail at the same time", sameTime(upTo(9)), false, "the log was truncated", true},
 		{"an earlier report", earlier(upTo(9)), false, "that these reports are current: they were issued at", false},
 		{"an earlier report with more entries", earlier(upTo(11)), false, "the log was truncated", true},
 		{"an earlier report of another history", earlier(fork(1, 10)), false, "history was rewritten", true},
