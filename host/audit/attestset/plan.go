@@ -120,7 +120,8 @@ type part struct {
 
 // needsWhole reports whether the set must have [chainPlan.whole].
 func (c *chainPlan) needsWhole() bool {
-	return c.full || c.Name == attest.TotalsChain || c.SummedSeq == 0 && c.BeforeSeq < c.Seq
+	lacksTotals := c.SummedSeq == 0 && c.BeforeSeq < c.Seq
+	return c.full || c.Name == attest.TotalsChain || lacksTotals
 }
 
 func (c *chainPlan) whole() part {
@@ -159,7 +160,8 @@ func (c *chainPlan) since(unix int64) attestindex.Asked {
 
 // endsPeriod reports whether the last report of a part shows that no later entry concerns the period.
 func (p part) endsPeriod(last *attest.Report) bool {
-	return p.asked.ToUnix != 0 && last.NextSeq == 0 && len(last.Entries) > 0 && last.LastSeq <= p.last
+	endsWithin := len(last.Entries) > 0 && last.LastSeq <= p.last
+	return p.asked.ToUnix != 0 && last.NextSeq == 0 && endsWithin
 }
 
 // checkHead compares a report with the head in the index.
