@@ -460,7 +460,7 @@ func TestMissingCallerExpiresOnlyWithoutRegions(t *testing.T) {
 			if regions {
 				c.threeRegions()
 			}
-			host, crash := c.startHost("h1")
+			host, _ := c.startHost("h1")
 			c.startCaller(host, "a", "").leave(true)
 			revision := func() (r uint64) {
 				c.view(func(tx store.ReadTx) error { r = tx.Revision(); return nil })
@@ -470,9 +470,17 @@ func TestMissingCallerExpiresOnlyWithoutRegions(t *testing.T) {
 			before := revision()
 			time.Sleep(time.Hour)
 			c.equal(fmt.Sprint(revision()), fmt.Sprint(before))
-			crash()
-			time.Sleep(31 * 24 * time.Hour)
-			c.startHost("h2")
+			const month = 31 * 24 * time.Hour // too long to sleep, even in virtual time
+			c.update(func(tx store.Tx) error {
+				key, record := presence.Keys("orders/a")[0], new(statev1.Caller)
+				_, err := store.Load(tx, key, record)
+				c.must(err)
+				for _, ms := range []*int64{&record.CreatedMs, &record.StartedMs, &record.HeardMs, &record.LeftMs, &record.Account.ThroughMs} {
+					*ms -= month.Milliseconds()
+				}
+				c.must(session.DeleteFence(tx, "orders/a"))
+				return store.Save(tx, key, record)
+			})
 			time.Sleep(6 * time.Second)
 			c.equal(fmt.Sprint(c.listMissing(&donav1.ListMissingCallersRequest{}).Total), want)
 		})
