@@ -101,12 +101,14 @@ func Run(ctx context.Context, st store.Store, trustDomain string) (Report, error
 	return r, nil
 }
 
-// regions checks the one record that has them all.
+// regions checks the one record that has them all, and their history.
 func (r *Report) regions(ctx context.Context, st store.Store) error {
 	var table *regions.Table
 	err := st.View(ctx, func(tx store.ReadTx) (err error) {
-		table, err = regions.Load(tx)
-		return err
+		if table, err = regions.Load(tx); err != nil {
+			return err
+		}
+		return regions.CheckHistory(tx)
 	})
 	if errors.Is(err, store.ErrDamaged) {
 		r.problem("%v", err)
