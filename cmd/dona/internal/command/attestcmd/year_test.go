@@ -13,6 +13,7 @@ import (
 	"runtime/metrics"
 	"runtime/pprof"
 	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -41,6 +42,9 @@ func BenchmarkYear(b *testing.B) {
 	g.setRegion("eu-west", "eu", "10.1.0.0/16")
 	g.setRegion("eu-central", "eu", "10.2.0.0/16")
 	g.setRegion("us-east", "", "10.3.0.0/16")
+	for s := range *yearServices {
+		g.services[fmt.Sprint("service-", s)] = true
+	}
 	g.minutes(24*60 - 1)
 	g.day(2)
 	g.sum()
@@ -48,6 +52,7 @@ func BenchmarkYear(b *testing.B) {
 		g.totals(n)
 	}
 	g.day(*yearDays + 1)
+	g.sum() // an index counts only the totals that the host has passed
 	g.minutes(12 * 60)
 
 	today := june.AddDate(0, 0, *yearDays)
@@ -90,6 +95,7 @@ func (g *generator) run(b *testing.B, name string, asked attestindex.Asked) {
 			measure(b, "verify", func() {
 				got := g.cluster.run("verify", dir, "--key", g.path("attestation.pem"), "--memory", filepath.Join(b.TempDir(), "memory.json"),
 					"--boundary", "eu", "--json", "--html", g.path("page.html"))
+				got.stdout, _, _ = strings.Cut(got.stdout, `"boundaries"`) // the rest is too long for a failure
 				got.expect(b, 0, fmt.Sprintf(`"inside":%d,`, want))
 			})
 			b.ReportMetric(g.megabytes(dir), "files-MB")
@@ -145,9 +151,10 @@ func (g *generator) totals(day int) {
 func (g *generator) deleted(count int) {
 	g.bounded = append(g.bounded, boundedCalls{g.minute(), uint64(count)})
 	for n := range count {
-		g.calls(fmt.Sprint("preview-", n), insideEU, 1)
+		name := fmt.Sprint("preview-", n)
+		g.calls(name, insideEU, 1)
+		delete(g.services, name)
 	}
-	clear(g.services)
 	g.elapsed.Add(int64(13 * time.Hour))
 	g.sum()
 }
