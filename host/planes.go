@@ -2,6 +2,8 @@ package host
 
 import (
 	"context"
+	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -122,6 +124,8 @@ func (h *Host) wire() error {
 	deployments = delivery.New(delivery.Options{
 		Store: actions, Plane: plane, Audit: st.Audit, Rollouts: rollouts, HostID: st.HostID, Logger: h.log, Registerer: h.metrics,
 	})
+	tempDir := filepath.Join(c.DataDir, "report-downloads")
+	_ = os.RemoveAll(tempDir) // a killed host leaves its files
 	control := &api.ControlPlane{
 		Store: kept, Audit: st.Audit, Plane: plane, Sessions: p.sessions, Feeds: p.feeds, Rollouts: rollouts, Delivery: deployments,
 		Reports:  service.NewReports(plane, rollouts, time.Now, h.metrics),
@@ -129,6 +133,7 @@ func (h *Host) wire() error {
 		Checks:   checks.Broker, Strategy: p.strategies.ValidateForService, Probe: probes.Validate, Wall: time.Now, Stopping: h.stopping,
 		Redact: h.plugins.RedactPolicy, RedactConfig: h.plugins.Redact, ConfiguredServer: h.plugins.ConfiguredServer,
 		Watchers: roster,
+		TempDir:  tempDir,
 		Presence: presence.New(st.Store, st.Audit, st.Cluster),
 		Alarms:   h.alarms.BySource,
 		Evaluations: &evaluation.Service{

@@ -49,6 +49,8 @@ type ControlPlane struct {
 	Watchers *watchers.Roster
 	// Presence records where the callers are. Optional.
 	Presence *presence.Tracker
+	// TempDir has the files of reports while they are downloaded. Empty = the system's directory.
+	TempDir string
 	// RecordLosses audits what the store has lost, if that is not done yet. Optional.
 	RecordLosses func(context.Context) error
 

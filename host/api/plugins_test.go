@@ -291,6 +291,7 @@ func TestReloadHasItsOwnCap(t *testing.T) {
 			donav1.Regions_DeleteRegion_FullMethodName,
 			donav1.Regions_GetAttestationIndex_FullMethodName, // reads every audit chain
 			donav1.Regions_ListRecentFlows_FullMethodName,
+			donav1.Regions_GetResidencyReport_FullMethodName,
 			controlplanev1.PoolTraffic_GetTraffic_FullMethodName, // reads up to 30 MB of totals
 		}, method) {
 			t.Errorf("%s may take %v: say here why", method, rule.Cap)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"sync/atomic"
 
 	"google.golang.org/grpc/peer"
 
@@ -17,7 +18,8 @@ import (
 // regionsServer serves dona.v1.Regions.
 type regionsServer struct {
 	donav1.UnimplementedRegionsServer
-	c *ControlPlane
+	c         *ControlPlane
+	downloads atomic.Int32 // calls of GetResidencyReport in progress
 }
 
 func (s *regionsServer) editor() boundaries.Editor {

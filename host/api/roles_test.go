@@ -59,7 +59,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 		pins     = "SyncPlugins ReadPluginArtifact ListProbeConfigs "
 		watches  = "WatchConfig WatchIngress WatchCallers GetDrainStatus WatchVariant "
 		reads    = "ListFlags ListFlagChanges Diff Export GetStatus WatchStatus WatchVariant ListServiceSummaries ListRollouts GetRollout GetRolloutRecords ListAuditEntries GetEvidence Explain ListServices ListArtifacts ListReleases GetAttestation "
-		viewer   = reads + "GetHost ListPlugins ListProxies ListWorkers ListMembers GetAvailability GetTraffic ListRegions GetAttestationIndex ListRecentFlows ListMissingCallers "
+		viewer   = reads + "GetHost ListPlugins ListProxies ListWorkers ListMembers GetAvailability GetTraffic ListRegions GetAttestationIndex GetResidencyReport ListRecentFlows ListMissingCallers "
 		deployer = reads + "Apply SetFlag RevertFlag EvaluateChecks CreatePreview StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease StartDeployment DeleteService DeleteRelease DeleteArtifact "
 		admin    = "all but the data plane's"
 		nobody   = "none"

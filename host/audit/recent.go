@@ -3,7 +3,6 @@ package audit
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/residency"
 	"github.com/dodona-project/dodona/sdk/attest"
 )
 
@@ -23,10 +23,10 @@ const (
 	recentBytes    = 1 << 25 // of all entries
 )
 
-// Recent calls fn with the entries of some kinds that were chained since sinceMS, and with those
-// that the pending counts will become. It writes nothing. complete is false if it left something
-// out, because there was too much, or it is archived or corrupt.
-func (l *Log) Recent(ctx context.Context, st store.Store, chains, kinds []string, sinceMS int64, fn func(chain string, e Entry)) (complete bool, err error) {
+// Recent passes on the rows of the entries that were chained in a period that ends now, and of those
+// that the pending counts will become. It writes nothing. What it leaves out, because there is too
+// much, or it is archived or corrupt, becomes a gap for the whole period.
+func (l *Log) Recent(ctx context.Context, st store.Store, chains []string, period residency.Span, rows func(chain string) residency.Rows) error {
 	hosts := map[string][]string{}
 	if err := st.View(ctx, func(tx store.ReadTx) error {
 		clear(hosts)
@@ -37,48 +37,49 @@ func (l *Log) Recent(ctx context.Context, st store.Store, chains, kinds []string
 		}
 		return err
 	}); err != nil {
-		return false, err
+		return err
 	}
-	complete = len(chains) <= recentChains
+	unread := residency.Gap{Reason: residency.Unavailable, Risk: residency.MayCross, Span: period}
+	if len(chains) > recentChains {
+		rows(HostChain).Gap(unread)
+	}
 	var lines, bytes int
 	for some := range slices.Chunk(chains[:min(len(chains), recentChains)], chainsPerSummary) {
 		if lines >= recentEntries || bytes >= recentBytes {
-			return false, nil
+			rows(HostChain).Gap(unread)
+			return nil
 		}
 		tails := make([]tail, len(some))
 		// A chain's counts and entries are read together, so that no call is in both.
 		if err := st.View(ctx, func(tx store.ReadTx) (failed error) {
 			for i, chain := range some { // continuing after an error lets Redis fetch them in one round trip
 				var err error
-				tails[i], err = l.readTail(tx, chain, hosts[chain], sinceMS)
+				tails[i], err = l.readTail(tx, chain, hosts[chain], period.FromMS)
 				if !errors.Is(err, store.ErrDamaged) && !errors.Is(err, ErrBroken) {
 					failed = cmp.Or(failed, err)
 				}
 			}
 			return failed
 		}); err != nil {
-			return false, err
+			return err
 		}
 		for i, t := range tails {
-			lines, bytes = lines+len(t.lines), bytes+t.bytes
-			readable := t.each(kinds, func(e Entry) { fn(some[i], e) })
-			complete = complete && t.complete && readable
+			lines += len(t.lines)
+			bytes += t.bytes
+			if err := t.read(period, rows(some[i])); err != nil || !t.complete {
+				rows(some[i]).Gap(unread)
+			}
 		}
 	}
-	return complete, nil
+	return nil
 }
 
 // A tail is the end of a chain.
 type tail struct {
 	pending  []*Pending
-	lines    []recentLine
+	lines    []store.LogEntry
 	bytes    int
 	complete bool
-}
-
-type recentLine struct {
-	kind string
-	text []byte
 }
 
 func (l *Log) readTail(tx store.ReadTx, chain string, hosts []string, sinceMS int64) (t tail, err error) {
@@ -120,7 +121,8 @@ func (l *Log) readTail(tx store.ReadTx, chain string, hosts []string, sinceMS in
 				t.complete = true
 				return t, nil
 			}
-			t.lines, t.bytes = append(t.lines, recentLine{e.Kind, line.Payload}), t.bytes+len(line.Payload)
+			t.lines = append(t.lines, line)
+			t.bytes += len(line.Payload)
 		}
 		through = from - 1
 	}
@@ -129,25 +131,30 @@ func (l *Log) readTail(tx store.ReadTx, chain string, hosts []string, sinceMS in
 	return t, err
 }
 
-// each returns false if an entry cannot be decoded.
-func (t tail) each(kinds []string, fn func(Entry)) (readable bool) {
+// read passes on the rows of every entry that can be decoded, and returns an error of another one.
+func (t tail) read(period residency.Span, rows residency.Rows) (failed error) {
+	var e residency.Entry
+	read := func(seq uint64, text []byte) error {
+		if err := e.Parse(seq, text); err != nil {
+			return err
+		}
+		return residency.Read(&e, rows)
+	}
+	for _, stored := range t.lines {
+		failed = cmp.Or(failed, read(stored.Seq, stored.Payload))
+	}
 	for _, p := range t.pending {
-		for _, e := range p.counts.entries() {
-			if slices.Contains(kinds, e.Kind) {
-				e.Detail["from_ms"] = strconv.FormatInt(p.firstMS, 10)
-				fn(e)
+		// A corrupt record has no times.
+		from, to := cmp.Or(p.firstMS, period.FromMS), cmp.Or(p.lastMS, period.ToMS)
+		for _, future := range p.counts.entries() {
+			future.Detail["from_ms"] = strconv.FormatInt(from, 10)
+			future.Detail["to_ms"] = strconv.FormatInt(to, 10)
+			text, err := encode(line{timeMS: to, chain: p.chain, entry: future})
+			if err == nil {
+				err = read(0, text)
 			}
+			failed = cmp.Or(failed, err)
 		}
 	}
-	for _, line := range t.lines {
-		if !slices.Contains(kinds, line.kind) {
-			continue
-		}
-		var decoded struct{ Detail map[string]string }
-		if json.Unmarshal(line.text, &decoded) != nil {
-			return false
-		}
-		fn(Entry{Kind: line.kind, Detail: decoded.Detail})
-	}
-	return true
+	return failed
 }

@@ -1,12 +1,25 @@
 package audit_test
 
 import (
+	"errors"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/residency"
 )
+
+type recentRows struct {
+	changes int
+	gaps    []residency.Gap
+}
+
+func (r *recentRows) Flow(residency.Flow)     {}
+func (r *recentRows) Gap(g residency.Gap)     { r.gaps = append(r.gaps, g) }
+func (r *recentRows) Change(residency.Change) { r.changes++ }
 
 func TestRecentReportsWhatItLeavesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -14,10 +27,27 @@ func TestRecentReportsWhatItLeavesOut(t *testing.T) {
 		archive := keeping(t, nil, a, t.TempDir(), nil)
 		expect := func(when string, want int, wantComplete bool) {
 			t.Helper()
-			got, since := 0, time.Now().Add(-time.Minute).UnixMilli()
-			complete, err := a.Log.Recent(t.Context(), a.Store, []string{"web", "empty"}, []string{entry(0).Kind}, since, func(string, audit.Entry) { got++ })
-			if err != nil || got != want || complete != wantComplete {
-				t.Errorf("%s: %d entries, complete %t, %v", when, got, complete, err)
+			var got recentRows
+			period := residency.Span{FromMS: time.Now().Add(-time.Minute).UnixMilli(), ToMS: time.Now().UnixMilli()}
+			err := a.Log.Recent(t.Context(), a.Store, []string{"web", "empty"}, period, func(string) residency.Rows { return &got })
+			var wantGaps []residency.Gap
+			if !wantComplete {
+				wantGaps = []residency.Gap{{Reason: residency.Unavailable, Risk: residency.MayCross, Span: period}}
+			}
+			if err != nil || got.changes != want || !slices.Equal(got.gaps, wantGaps) {
+				t.Errorf("%s: %d entries, gaps %v, %v", when, got.changes, got.gaps, err)
+			}
+		}
+		add := func(n int) {
+			t.Helper()
+			change := audit.Entry{Kind: residency.KindException, Actor: admin, Detail: map[string]string{"service": "web"}}
+			for range n / 10 {
+				update(t, a.Store, func(tx store.Tx) (err error) {
+					for range 10 {
+						err = errors.Join(err, a.Log.Append(tx, "web", change))
+					}
+					return err
+				})
 			}
 		}
 		prune := func(age time.Duration) {
@@ -26,11 +56,11 @@ func TestRecentReportsWhatItLeavesOut(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		fill(t, a, "web", 1200)
+		add(1200)
 		expect("with too many entries", 1000, false)
 		time.Sleep(time.Hour)
 		expect("with only old entries", 0, true)
-		fill(t, a, "web", 230)
+		add(230)
 		expect("with old and new entries", 230, true)
 		prune(time.Minute)
 		expect("with the old entries archived", 230, true)

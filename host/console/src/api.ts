@@ -19,15 +19,10 @@ export class ApiError extends Error {
   }
 }
 
-function parseStream(text: string) {
-  return text
-    .split("\n")
-    .filter(Boolean)
-    .map((line) => {
-      const { result, error } = JSON.parse(line);
-      if (error) throw new ApiError(error.code, error.message);
-      return result;
-    });
+function parseMessage(line: string) {
+  const { result, error } = JSON.parse(line);
+  if (error) throw new ApiError(error.code, error.message);
+  return result;
 }
 
 function parseError(response: Response, text: string) {
@@ -41,22 +36,45 @@ function parseError(response: Response, text: string) {
   );
 }
 
+async function post(method: Method, request: object, signal: AbortSignal) {
+  // The relative URL also works behind a reverse proxy that adds a path prefix.
+  const response = await fetch(`..${methods[method].path}`, {
+    method: "POST",
+    headers: { "Content-Type": "application/json", ...(token.value && { Authorization: `Bearer ${token.value}` }) },
+    body: JSON.stringify(request),
+    signal,
+  });
+  if (!response.ok) throw parseError(response, await response.text());
+  return response;
+}
+
+const asApiError = (error: unknown) =>
+  error instanceof ApiError ? error : new ApiError("unavailable", "The host is not responding.");
+
 /** Calls the public JSON API, and throws only ApiError. A stream is read to its end. */
 export async function call<M extends Method>(method: M, request: Request<M>, timeoutMs = 70_000): Promise<Reply<M>> {
-  const { path, stream } = methods[method];
   try {
-    // The relative URL also works behind a reverse proxy that adds a path prefix.
-    const response = await fetch(`..${path}`, {
-      method: "POST",
-      headers: { "Content-Type": "application/json", ...(token.value && { Authorization: `Bearer ${token.value}` }) },
-      body: JSON.stringify(request),
-      signal: AbortSignal.timeout(timeoutMs),
-    });
-    const text = await response.text();
-    if (!response.ok) throw parseError(response, text);
-    return (stream ? parseStream(text) : JSON.parse(text)) as Reply<M>;
+    const text = await (await post(method, request, AbortSignal.timeout(timeoutMs))).text();
+    return methods[method].stream ? (text.split("\n").filter(Boolean).map(parseMessage) as Reply<M>) : JSON.parse(text);
   } catch (error) {
-    throw error instanceof ApiError ? error : new ApiError("unavailable", "The host is not responding.");
+    throw asApiError(error);
+  }
+}
+
+type Message<M extends Method> = Reply<M> extends (infer T)[] ? T : never;
+
+/** Yields the messages of a stream as they arrive, and throws only ApiError. */
+export async function* receive<M extends Method>(method: M, request: Request<M>, signal: AbortSignal) {
+  try {
+    const reader = (await post(method, request, signal)).body?.pipeThrough(new TextDecoderStream()).getReader();
+    let rest = "";
+    for (let part = await reader?.read(); part && !part.done; part = await reader?.read()) {
+      const lines = (rest + part.value).split("\n");
+      rest = lines.pop() ?? "";
+      for (const line of lines.filter(Boolean)) yield parseMessage(line) as Message<M>;
+    }
+  } catch (error) {
+    throw asApiError(error);
   }
 }
 

@@ -1,6 +1,7 @@
 import { zipSync } from "fflate";
 import { call, decodeBytes, decodeText } from "./api";
 import type { AttestationRequest } from "./api.gen";
+import { saveZip } from "./save";
 
 const maxReports = 50; // of up to 4 MiB each, all held in memory
 
@@ -23,10 +24,6 @@ export async function downloadAttestation(range: AttestationRequest) {
     request = { ...request, from_unix: undefined, from_seq: String(next) };
   }
   files.nonce = new TextEncoder().encode(`${request.nonce}\n`);
-  const link = document.createElement("a");
-  link.href = URL.createObjectURL(new Blob([zipSync(files, { level: 1 }) as BlobPart], { type: "application/zip" }));
-  link.download = `attestation-${range.service}.zip`;
-  link.click();
-  setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
+  saveZip(`attestation-${range.service}.zip`, [zipSync(files, { level: 1 }) as BlobPart]);
   return omitted;
 }

@@ -64,7 +64,8 @@ export function usePolling<T>(key: string | null, load: () => Promise<T>, interv
 }
 
 export type Paging = { index: number; size: number; previous?: () => void; next?: () => void };
-type PagedMethod = "ListServiceSummaries" | "ListProxies" | "ListAuditEntries" | "ListFlagChanges";
+type PagedMethod =
+  "ListServiceSummaries" | "ListProxies" | "ListAuditEntries" | "ListFlagChanges" | "ListMissingCallers";
 
 /** Polls one page of a list. Changing the request returns to the first page. */
 export function usePagedQuery<M extends PagedMethod>(

@@ -21,6 +21,61 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type ResidencyReportChunk_Stage int32
+
+const (
+	ResidencyReportChunk_STAGE_UNSPECIFIED ResidencyReportChunk_Stage = 0
+	ResidencyReportChunk_STAGE_WAITING     ResidencyReportChunk_Stage = 1 // for the callers' latest reports
+	ResidencyReportChunk_STAGE_FETCHING    ResidencyReportChunk_Stage = 2
+	ResidencyReportChunk_STAGE_VERIFYING   ResidencyReportChunk_Stage = 3
+	ResidencyReportChunk_STAGE_SENDING     ResidencyReportChunk_Stage = 4
+)
+
+// Enum value maps for ResidencyReportChunk_Stage.
+var (
+	ResidencyReportChunk_Stage_name = map[int32]string{
+		0: "STAGE_UNSPECIFIED",
+		1: "STAGE_WAITING",
+		2: "STAGE_FETCHING",
+		3: "STAGE_VERIFYING",
+		4: "STAGE_SENDING",
+	}
+	ResidencyReportChunk_Stage_value = map[string]int32{
+		"STAGE_UNSPECIFIED": 0,
+		"STAGE_WAITING":     1,
+		"STAGE_FETCHING":    2,
+		"STAGE_VERIFYING":   3,
+		"STAGE_SENDING":     4,
+	}
+)
+
+func (x ResidencyReportChunk_Stage) Enum() *ResidencyReportChunk_Stage {
+	p := new(ResidencyReportChunk_Stage)
+	*p = x
+	return p
+}
+
+func (x ResidencyReportChunk_Stage) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ResidencyReportChunk_Stage) Descriptor() protoreflect.EnumDescriptor {
+	return file_dona_v1_regions_proto_enumTypes[0].Descriptor()
+}
+
+func (ResidencyReportChunk_Stage) Type() protoreflect.EnumType {
+	return &file_dona_v1_regions_proto_enumTypes[0]
+}
+
+func (x ResidencyReportChunk_Stage) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ResidencyReportChunk_Stage.Descriptor instead.
+func (ResidencyReportChunk_Stage) EnumDescriptor() ([]byte, []int) {
+	return file_dona_v1_regions_proto_rawDescGZIP(), []int{19, 0}
+}
+
 type Region struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -813,10 +868,14 @@ type ListRecentFlowsReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	FromUnix      int64                  `protobuf:"varint,1,opt,name=from_unix,json=fromUnix,proto3" json:"from_unix,omitempty"`
 	ToUnix        int64                  `protobuf:"varint,2,opt,name=to_unix,json=toUnix,proto3" json:"to_unix,omitempty"`
-	Regions       []*Region              `protobuf:"bytes,3,rep,name=regions,proto3" json:"regions,omitempty"`
-	Flows         []*CallFlow            `protobuf:"bytes,4,rep,name=flows,proto3" json:"flows,omitempty"`
-	Gaps          []*ResidencyGap        `protobuf:"bytes,5,rep,name=gaps,proto3" json:"gaps,omitempty"`
-	Incomplete    bool                   `protobuf:"varint,6,opt,name=incomplete,proto3" json:"incomplete,omitempty"` // there was too much to read or to list
+	Regions       []*Region              `protobuf:"bytes,3,rep,name=regions,proto3" json:"regions,omitempty"`        // as they are now
+	Flows         []*CallFlow            `protobuf:"bytes,4,rep,name=flows,proto3" json:"flows,omitempty"`            // at most 2,000, the most serious first
+	Gaps          []*ResidencyGap        `protobuf:"bytes,5,rep,name=gaps,proto3" json:"gaps,omitempty"`              // at most 200, the most serious first
+	Incomplete    bool                   `protobuf:"varint,6,opt,name=incomplete,proto3" json:"incomplete,omitempty"` // there was too much to list, or too much to read, which is also a gap
+	Conclusion    *ResidencyConclusion   `protobuf:"bytes,7,opt,name=conclusion,proto3" json:"conclusion,omitempty"`  // from all flows and gaps, also those that are not listed
+	Statuses      []*ResidencyTerm       `protobuf:"bytes,8,rep,name=statuses,proto3" json:"statuses,omitempty"`      // explains CallFlow.status
+	Reasons       []*ResidencyTerm       `protobuf:"bytes,9,rep,name=reasons,proto3" json:"reasons,omitempty"`        // explains ResidencyGap.reason
+	Picture       *FlowPicture           `protobuf:"bytes,10,opt,name=picture,proto3" json:"picture,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -893,6 +952,257 @@ func (x *ListRecentFlowsReply) GetIncomplete() bool {
 	return false
 }
 
+func (x *ListRecentFlowsReply) GetConclusion() *ResidencyConclusion {
+	if x != nil {
+		return x.Conclusion
+	}
+	return nil
+}
+
+func (x *ListRecentFlowsReply) GetStatuses() []*ResidencyTerm {
+	if x != nil {
+		return x.Statuses
+	}
+	return nil
+}
+
+func (x *ListRecentFlowsReply) GetReasons() []*ResidencyTerm {
+	if x != nil {
+		return x.Reasons
+	}
+	return nil
+}
+
+func (x *ListRecentFlowsReply) GetPicture() *FlowPicture {
+	if x != nil {
+		return x.Picture
+	}
+	return nil
+}
+
+// What the auditor's page concludes.
+type ResidencyConclusion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Verdict       string                 `protobuf:"bytes,1,opt,name=verdict,proto3" json:"verdict,omitempty"` // this and the next two are as in the JSON of dona attest verify
+	MayHaveLeft   bool                   `protobuf:"varint,2,opt,name=may_have_left,json=mayHaveLeft,proto3" json:"may_have_left,omitempty"`
+	Complete      bool                   `protobuf:"varint,3,opt,name=complete,proto3" json:"complete,omitempty"`
+	Headline      string                 `protobuf:"bytes,4,opt,name=headline,proto3" json:"headline,omitempty"`
+	Text          string                 `protobuf:"bytes,5,opt,name=text,proto3" json:"text,omitempty"`
+	Tone          string                 `protobuf:"bytes,6,opt,name=tone,proto3" json:"tone,omitempty"` // "left", "excepted", "unproven" or "stayed"
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResidencyConclusion) Reset() {
+	*x = ResidencyConclusion{}
+	mi := &file_dona_v1_regions_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResidencyConclusion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResidencyConclusion) ProtoMessage() {}
+
+func (x *ResidencyConclusion) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_regions_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResidencyConclusion.ProtoReflect.Descriptor instead.
+func (*ResidencyConclusion) Descriptor() ([]byte, []int) {
+	return file_dona_v1_regions_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ResidencyConclusion) GetVerdict() string {
+	if x != nil {
+		return x.Verdict
+	}
+	return ""
+}
+
+func (x *ResidencyConclusion) GetMayHaveLeft() bool {
+	if x != nil {
+		return x.MayHaveLeft
+	}
+	return false
+}
+
+func (x *ResidencyConclusion) GetComplete() bool {
+	if x != nil {
+		return x.Complete
+	}
+	return false
+}
+
+func (x *ResidencyConclusion) GetHeadline() string {
+	if x != nil {
+		return x.Headline
+	}
+	return ""
+}
+
+func (x *ResidencyConclusion) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *ResidencyConclusion) GetTone() string {
+	if x != nil {
+		return x.Tone
+	}
+	return ""
+}
+
+// Explains a word to people.
+type ResidencyTerm struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Label         string                 `protobuf:"bytes,2,opt,name=label,proto3" json:"label,omitempty"`
+	Meaning       string                 `protobuf:"bytes,3,opt,name=meaning,proto3" json:"meaning,omitempty"`
+	Tone          string                 `protobuf:"bytes,4,opt,name=tone,proto3" json:"tone,omitempty"` // of a status: as in ResidencyConclusion, or "free"
+	Unit          string                 `protobuf:"bytes,5,opt,name=unit,proto3" json:"unit,omitempty"` // of a reason: what its gaps count; empty = nothing
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResidencyTerm) Reset() {
+	*x = ResidencyTerm{}
+	mi := &file_dona_v1_regions_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResidencyTerm) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResidencyTerm) ProtoMessage() {}
+
+func (x *ResidencyTerm) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_regions_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResidencyTerm.ProtoReflect.Descriptor instead.
+func (*ResidencyTerm) Descriptor() ([]byte, []int) {
+	return file_dona_v1_regions_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ResidencyTerm) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ResidencyTerm) GetLabel() string {
+	if x != nil {
+		return x.Label
+	}
+	return ""
+}
+
+func (x *ResidencyTerm) GetMeaning() string {
+	if x != nil {
+		return x.Meaning
+	}
+	return ""
+}
+
+func (x *ResidencyTerm) GetTone() string {
+	if x != nil {
+		return x.Tone
+	}
+	return ""
+}
+
+func (x *ResidencyTerm) GetUnit() string {
+	if x != nil {
+		return x.Unit
+	}
+	return ""
+}
+
+// The picture of the auditor's page, for the console. Its shapes and classes can change in any release.
+type FlowPicture struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Drawings      []*FlowPicture_Drawing `protobuf:"bytes,1,rep,name=drawings,proto3" json:"drawings,omitempty"` // the same for each width of screen
+	Legend        []*ResidencyTerm       `protobuf:"bytes,2,rep,name=legend,proto3" json:"legend,omitempty"`
+	Caption       string                 `protobuf:"bytes,3,opt,name=caption,proto3" json:"caption,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FlowPicture) Reset() {
+	*x = FlowPicture{}
+	mi := &file_dona_v1_regions_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FlowPicture) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FlowPicture) ProtoMessage() {}
+
+func (x *FlowPicture) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_regions_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FlowPicture.ProtoReflect.Descriptor instead.
+func (*FlowPicture) Descriptor() ([]byte, []int) {
+	return file_dona_v1_regions_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *FlowPicture) GetDrawings() []*FlowPicture_Drawing {
+	if x != nil {
+		return x.Drawings
+	}
+	return nil
+}
+
+func (x *FlowPicture) GetLegend() []*ResidencyTerm {
+	if x != nil {
+		return x.Legend
+	}
+	return nil
+}
+
+func (x *FlowPicture) GetCaption() string {
+	if x != nil {
+		return x.Caption
+	}
+	return ""
+}
+
 // The sum of the rows of `call.flow` entries that agree in all but their counts.
 type CallFlow struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -906,13 +1216,15 @@ type CallFlow struct {
 	Result         string                 `protobuf:"bytes,8,opt,name=result,proto3" json:"result,omitempty"`
 	Count          uint64                 `protobuf:"varint,9,opt,name=count,proto3" json:"count,omitempty"`
 	Failed         uint64                 `protobuf:"varint,10,opt,name=failed,proto3" json:"failed,omitempty"`
+	Open           uint64                 `protobuf:"varint,11,opt,name=open,proto3" json:"open,omitempty"`    // streams and other long calls that were open; count is at least as high
+	Status         string                 `protobuf:"bytes,12,opt,name=status,proto3" json:"status,omitempty"` // what the result and the sources show together
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CallFlow) Reset() {
 	*x = CallFlow{}
-	mi := &file_dona_v1_regions_proto_msgTypes[13]
+	mi := &file_dona_v1_regions_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -924,7 +1236,7 @@ func (x *CallFlow) String() string {
 func (*CallFlow) ProtoMessage() {}
 
 func (x *CallFlow) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_regions_proto_msgTypes[13]
+	mi := &file_dona_v1_regions_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -937,7 +1249,7 @@ func (x *CallFlow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallFlow.ProtoReflect.Descriptor instead.
 func (*CallFlow) Descriptor() ([]byte, []int) {
-	return file_dona_v1_regions_proto_rawDescGZIP(), []int{13}
+	return file_dona_v1_regions_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *CallFlow) GetService() string {
@@ -1010,7 +1322,21 @@ func (x *CallFlow) GetFailed() uint64 {
 	return 0
 }
 
-// The sum of the rows of `residency.gap` entries that agree in all but their numbers.
+func (x *CallFlow) GetOpen() uint64 {
+	if x != nil {
+		return x.Open
+	}
+	return 0
+}
+
+func (x *CallFlow) GetStatus() string {
+	if x != nil {
+		return x.Status
+	}
+	return ""
+}
+
+// A reason why calls may be missing, or may have left. Its fields are as in the JSON of dona attest verify.
 type ResidencyGap struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Reason        string                 `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
@@ -1018,13 +1344,22 @@ type ResidencyGap struct {
 	CallerRegion  string                 `protobuf:"bytes,3,opt,name=caller_region,json=callerRegion,proto3" json:"caller_region,omitempty"`
 	Count         uint64                 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
 	LongestMs     uint64                 `protobuf:"varint,5,opt,name=longest_ms,json=longestMs,proto3" json:"longest_ms,omitempty"`
+	Service       string                 `protobuf:"bytes,6,opt,name=service,proto3" json:"service,omitempty"`
+	Instance      string                 `protobuf:"bytes,7,opt,name=instance,proto3" json:"instance,omitempty"`
+	Boundary      string                 `protobuf:"bytes,8,opt,name=boundary,proto3" json:"boundary,omitempty"`
+	Risk          string                 `protobuf:"bytes,9,opt,name=risk,proto3" json:"risk,omitempty"`
+	Open          bool                   `protobuf:"varint,10,opt,name=open,proto3" json:"open,omitempty"`
+	FromMs        int64                  `protobuf:"varint,11,opt,name=from_ms,json=fromMs,proto3" json:"from_ms,omitempty"`
+	ToMs          int64                  `protobuf:"varint,12,opt,name=to_ms,json=toMs,proto3" json:"to_ms,omitempty"`
+	Subject       string                 `protobuf:"bytes,13,opt,name=subject,proto3" json:"subject,omitempty"` // for people: the caller, service or boundary that it concerns
+	Effect        string                 `protobuf:"bytes,14,opt,name=effect,proto3" json:"effect,omitempty"`   // for people: its risk
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ResidencyGap) Reset() {
 	*x = ResidencyGap{}
-	mi := &file_dona_v1_regions_proto_msgTypes[14]
+	mi := &file_dona_v1_regions_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1036,7 +1371,7 @@ func (x *ResidencyGap) String() string {
 func (*ResidencyGap) ProtoMessage() {}
 
 func (x *ResidencyGap) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_regions_proto_msgTypes[14]
+	mi := &file_dona_v1_regions_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1049,7 +1384,7 @@ func (x *ResidencyGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResidencyGap.ProtoReflect.Descriptor instead.
 func (*ResidencyGap) Descriptor() ([]byte, []int) {
-	return file_dona_v1_regions_proto_rawDescGZIP(), []int{14}
+	return file_dona_v1_regions_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ResidencyGap) GetReason() string {
@@ -1083,6 +1418,374 @@ func (x *ResidencyGap) GetCount() uint64 {
 func (x *ResidencyGap) GetLongestMs() uint64 {
 	if x != nil {
 		return x.LongestMs
+	}
+	return 0
+}
+
+func (x *ResidencyGap) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *ResidencyGap) GetInstance() string {
+	if x != nil {
+		return x.Instance
+	}
+	return ""
+}
+
+func (x *ResidencyGap) GetBoundary() string {
+	if x != nil {
+		return x.Boundary
+	}
+	return ""
+}
+
+func (x *ResidencyGap) GetRisk() string {
+	if x != nil {
+		return x.Risk
+	}
+	return ""
+}
+
+func (x *ResidencyGap) GetOpen() bool {
+	if x != nil {
+		return x.Open
+	}
+	return false
+}
+
+func (x *ResidencyGap) GetFromMs() int64 {
+	if x != nil {
+		return x.FromMs
+	}
+	return 0
+}
+
+func (x *ResidencyGap) GetToMs() int64 {
+	if x != nil {
+		return x.ToMs
+	}
+	return 0
+}
+
+func (x *ResidencyGap) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *ResidencyGap) GetEffect() string {
+	if x != nil {
+		return x.Effect
+	}
+	return ""
+}
+
+type ResidencyReportRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	FromUnix      int64                  `protobuf:"varint,1,opt,name=from_unix,json=fromUnix,proto3" json:"from_unix,omitempty"` // 0 = since the boundary began
+	ToUnix        int64                  `protobuf:"varint,2,opt,name=to_unix,json=toUnix,proto3" json:"to_unix,omitempty"`       // inclusive; 0 = until now
+	Boundary      string                 `protobuf:"bytes,3,opt,name=boundary,proto3" json:"boundary,omitempty"`                  // that the conclusion is about; empty = all
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResidencyReportRequest) Reset() {
+	*x = ResidencyReportRequest{}
+	mi := &file_dona_v1_regions_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResidencyReportRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResidencyReportRequest) ProtoMessage() {}
+
+func (x *ResidencyReportRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_regions_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResidencyReportRequest.ProtoReflect.Descriptor instead.
+func (*ResidencyReportRequest) Descriptor() ([]byte, []int) {
+	return file_dona_v1_regions_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *ResidencyReportRequest) GetFromUnix() int64 {
+	if x != nil {
+		return x.FromUnix
+	}
+	return 0
+}
+
+func (x *ResidencyReportRequest) GetToUnix() int64 {
+	if x != nil {
+		return x.ToUnix
+	}
+	return 0
+}
+
+func (x *ResidencyReportRequest) GetBoundary() string {
+	if x != nil {
+		return x.Boundary
+	}
+	return ""
+}
+
+type ResidencyReportChunk struct {
+	state         protoimpl.MessageState     `protogen:"open.v1"`
+	Stage         ResidencyReportChunk_Stage `protobuf:"varint,1,opt,name=stage,proto3,enum=dona.v1.ResidencyReportChunk_Stage" json:"stage,omitempty"`
+	FetchedBytes  uint64                     `protobuf:"varint,2,opt,name=fetched_bytes,json=fetchedBytes,proto3" json:"fetched_bytes,omitempty"` // of the records so far, uncompressed
+	Data          []byte                     `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`                                      // the next part of the ZIP file
+	Conclusion    *ResidencyConclusion       `protobuf:"bytes,4,opt,name=conclusion,proto3" json:"conclusion,omitempty"`                          // in the last message
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResidencyReportChunk) Reset() {
+	*x = ResidencyReportChunk{}
+	mi := &file_dona_v1_regions_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResidencyReportChunk) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResidencyReportChunk) ProtoMessage() {}
+
+func (x *ResidencyReportChunk) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_regions_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResidencyReportChunk.ProtoReflect.Descriptor instead.
+func (*ResidencyReportChunk) Descriptor() ([]byte, []int) {
+	return file_dona_v1_regions_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *ResidencyReportChunk) GetStage() ResidencyReportChunk_Stage {
+	if x != nil {
+		return x.Stage
+	}
+	return ResidencyReportChunk_STAGE_UNSPECIFIED
+}
+
+func (x *ResidencyReportChunk) GetFetchedBytes() uint64 {
+	if x != nil {
+		return x.FetchedBytes
+	}
+	return 0
+}
+
+func (x *ResidencyReportChunk) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *ResidencyReportChunk) GetConclusion() *ResidencyConclusion {
+	if x != nil {
+		return x.Conclusion
+	}
+	return nil
+}
+
+type FlowPicture_Drawing struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Class         string                 `protobuf:"bytes,1,opt,name=class,proto3" json:"class,omitempty"`
+	Width         int32                  `protobuf:"varint,2,opt,name=width,proto3" json:"width,omitempty"`
+	Height        int32                  `protobuf:"varint,3,opt,name=height,proto3" json:"height,omitempty"`
+	Shapes        []*FlowPicture_Shape   `protobuf:"bytes,4,rep,name=shapes,proto3" json:"shapes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FlowPicture_Drawing) Reset() {
+	*x = FlowPicture_Drawing{}
+	mi := &file_dona_v1_regions_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FlowPicture_Drawing) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FlowPicture_Drawing) ProtoMessage() {}
+
+func (x *FlowPicture_Drawing) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_regions_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FlowPicture_Drawing.ProtoReflect.Descriptor instead.
+func (*FlowPicture_Drawing) Descriptor() ([]byte, []int) {
+	return file_dona_v1_regions_proto_rawDescGZIP(), []int{15, 0}
+}
+
+func (x *FlowPicture_Drawing) GetClass() string {
+	if x != nil {
+		return x.Class
+	}
+	return ""
+}
+
+func (x *FlowPicture_Drawing) GetWidth() int32 {
+	if x != nil {
+		return x.Width
+	}
+	return 0
+}
+
+func (x *FlowPicture_Drawing) GetHeight() int32 {
+	if x != nil {
+		return x.Height
+	}
+	return 0
+}
+
+func (x *FlowPicture_Drawing) GetShapes() []*FlowPicture_Shape {
+	if x != nil {
+		return x.Shapes
+	}
+	return nil
+}
+
+// An SVG path if it has path, a text if it has text, and otherwise a rectangle.
+type FlowPicture_Shape struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Class         string                 `protobuf:"bytes,1,opt,name=class,proto3" json:"class,omitempty"`
+	X             int32                  `protobuf:"varint,2,opt,name=x,proto3" json:"x,omitempty"`
+	Y             int32                  `protobuf:"varint,3,opt,name=y,proto3" json:"y,omitempty"`
+	Width         int32                  `protobuf:"varint,4,opt,name=width,proto3" json:"width,omitempty"`
+	Height        int32                  `protobuf:"varint,5,opt,name=height,proto3" json:"height,omitempty"`
+	Radius        int32                  `protobuf:"varint,6,opt,name=radius,proto3" json:"radius,omitempty"`
+	Text          string                 `protobuf:"bytes,7,opt,name=text,proto3" json:"text,omitempty"`
+	Path          string                 `protobuf:"bytes,8,opt,name=path,proto3" json:"path,omitempty"`
+	Stroke        int32                  `protobuf:"varint,9,opt,name=stroke,proto3" json:"stroke,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FlowPicture_Shape) Reset() {
+	*x = FlowPicture_Shape{}
+	mi := &file_dona_v1_regions_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FlowPicture_Shape) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FlowPicture_Shape) ProtoMessage() {}
+
+func (x *FlowPicture_Shape) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_regions_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FlowPicture_Shape.ProtoReflect.Descriptor instead.
+func (*FlowPicture_Shape) Descriptor() ([]byte, []int) {
+	return file_dona_v1_regions_proto_rawDescGZIP(), []int{15, 1}
+}
+
+func (x *FlowPicture_Shape) GetClass() string {
+	if x != nil {
+		return x.Class
+	}
+	return ""
+}
+
+func (x *FlowPicture_Shape) GetX() int32 {
+	if x != nil {
+		return x.X
+	}
+	return 0
+}
+
+func (x *FlowPicture_Shape) GetY() int32 {
+	if x != nil {
+		return x.Y
+	}
+	return 0
+}
+
+func (x *FlowPicture_Shape) GetWidth() int32 {
+	if x != nil {
+		return x.Width
+	}
+	return 0
+}
+
+func (x *FlowPicture_Shape) GetHeight() int32 {
+	if x != nil {
+		return x.Height
+	}
+	return 0
+}
+
+func (x *FlowPicture_Shape) GetRadius() int32 {
+	if x != nil {
+		return x.Radius
+	}
+	return 0
+}
+
+func (x *FlowPicture_Shape) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *FlowPicture_Shape) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *FlowPicture_Shape) GetStroke() int32 {
+	if x != nil {
+		return x.Stroke
 	}
 	return 0
 }
@@ -1149,7 +1852,7 @@ const file_dona_v1_regions_proto_rawDesc = "" +
 	"index_json\x18\x01 \x01(\fR\tindexJson\x12\x1c\n" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\x121\n" +
 	"\x15signer_public_key_pem\x18\x03 \x01(\fR\x12signerPublicKeyPem\"\x18\n" +
-	"\x16ListRecentFlowsRequest\"\xeb\x01\n" +
+	"\x16ListRecentFlowsRequest\"\xbf\x03\n" +
 	"\x14ListRecentFlowsReply\x12\x1b\n" +
 	"\tfrom_unix\x18\x01 \x01(\x03R\bfromUnix\x12\x17\n" +
 	"\ato_unix\x18\x02 \x01(\x03R\x06toUnix\x12)\n" +
@@ -1158,7 +1861,46 @@ const file_dona_v1_regions_proto_rawDesc = "" +
 	"\x04gaps\x18\x05 \x03(\v2\x15.dona.v1.ResidencyGapR\x04gaps\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\x06 \x01(\bR\n" +
-	"incomplete\"\xba\x02\n" +
+	"incomplete\x12<\n" +
+	"\n" +
+	"conclusion\x18\a \x01(\v2\x1c.dona.v1.ResidencyConclusionR\n" +
+	"conclusion\x122\n" +
+	"\bstatuses\x18\b \x03(\v2\x16.dona.v1.ResidencyTermR\bstatuses\x120\n" +
+	"\areasons\x18\t \x03(\v2\x16.dona.v1.ResidencyTermR\areasons\x12.\n" +
+	"\apicture\x18\n" +
+	" \x01(\v2\x14.dona.v1.FlowPictureR\apicture\"\xb3\x01\n" +
+	"\x13ResidencyConclusion\x12\x18\n" +
+	"\averdict\x18\x01 \x01(\tR\averdict\x12\"\n" +
+	"\rmay_have_left\x18\x02 \x01(\bR\vmayHaveLeft\x12\x1a\n" +
+	"\bcomplete\x18\x03 \x01(\bR\bcomplete\x12\x1a\n" +
+	"\bheadline\x18\x04 \x01(\tR\bheadline\x12\x12\n" +
+	"\x04text\x18\x05 \x01(\tR\x04text\x12\x12\n" +
+	"\x04tone\x18\x06 \x01(\tR\x04tone\"{\n" +
+	"\rResidencyTerm\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05label\x18\x02 \x01(\tR\x05label\x12\x18\n" +
+	"\ameaning\x18\x03 \x01(\tR\ameaning\x12\x12\n" +
+	"\x04tone\x18\x04 \x01(\tR\x04tone\x12\x12\n" +
+	"\x04unit\x18\x05 \x01(\tR\x04unit\"\xd7\x03\n" +
+	"\vFlowPicture\x128\n" +
+	"\bdrawings\x18\x01 \x03(\v2\x1c.dona.v1.FlowPicture.DrawingR\bdrawings\x12.\n" +
+	"\x06legend\x18\x02 \x03(\v2\x16.dona.v1.ResidencyTermR\x06legend\x12\x18\n" +
+	"\acaption\x18\x03 \x01(\tR\acaption\x1a\x81\x01\n" +
+	"\aDrawing\x12\x14\n" +
+	"\x05class\x18\x01 \x01(\tR\x05class\x12\x14\n" +
+	"\x05width\x18\x02 \x01(\x05R\x05width\x12\x16\n" +
+	"\x06height\x18\x03 \x01(\x05R\x06height\x122\n" +
+	"\x06shapes\x18\x04 \x03(\v2\x1a.dona.v1.FlowPicture.ShapeR\x06shapes\x1a\xbf\x01\n" +
+	"\x05Shape\x12\x14\n" +
+	"\x05class\x18\x01 \x01(\tR\x05class\x12\f\n" +
+	"\x01x\x18\x02 \x01(\x05R\x01x\x12\f\n" +
+	"\x01y\x18\x03 \x01(\x05R\x01y\x12\x14\n" +
+	"\x05width\x18\x04 \x01(\x05R\x05width\x12\x16\n" +
+	"\x06height\x18\x05 \x01(\x05R\x06height\x12\x16\n" +
+	"\x06radius\x18\x06 \x01(\x05R\x06radius\x12\x12\n" +
+	"\x04text\x18\a \x01(\tR\x04text\x12\x12\n" +
+	"\x04path\x18\b \x01(\tR\x04path\x12\x16\n" +
+	"\x06stroke\x18\t \x01(\x05R\x06stroke\"\xe6\x02\n" +
 	"\bCallFlow\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x16\n" +
 	"\x06caller\x18\x02 \x01(\tR\x06caller\x12#\n" +
@@ -1170,20 +1912,50 @@ const file_dona_v1_regions_proto_rawDesc = "" +
 	"\x06result\x18\b \x01(\tR\x06result\x12\x14\n" +
 	"\x05count\x18\t \x01(\x04R\x05count\x12\x16\n" +
 	"\x06failed\x18\n" +
-	" \x01(\x04R\x06failed\"\x98\x01\n" +
+	" \x01(\x04R\x06failed\x12\x12\n" +
+	"\x04open\x18\v \x01(\x04R\x04open\x12\x16\n" +
+	"\x06status\x18\f \x01(\tR\x06status\"\xf2\x02\n" +
 	"\fResidencyGap\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x16\n" +
 	"\x06caller\x18\x02 \x01(\tR\x06caller\x12#\n" +
 	"\rcaller_region\x18\x03 \x01(\tR\fcallerRegion\x12\x14\n" +
 	"\x05count\x18\x04 \x01(\x04R\x05count\x12\x1d\n" +
 	"\n" +
-	"longest_ms\x18\x05 \x01(\x04R\tlongestMs2\x80\x03\n" +
+	"longest_ms\x18\x05 \x01(\x04R\tlongestMs\x12\x18\n" +
+	"\aservice\x18\x06 \x01(\tR\aservice\x12\x1a\n" +
+	"\binstance\x18\a \x01(\tR\binstance\x12\x1a\n" +
+	"\bboundary\x18\b \x01(\tR\bboundary\x12\x12\n" +
+	"\x04risk\x18\t \x01(\tR\x04risk\x12\x12\n" +
+	"\x04open\x18\n" +
+	" \x01(\bR\x04open\x12\x17\n" +
+	"\afrom_ms\x18\v \x01(\x03R\x06fromMs\x12\x13\n" +
+	"\x05to_ms\x18\f \x01(\x03R\x04toMs\x12\x18\n" +
+	"\asubject\x18\r \x01(\tR\asubject\x12\x16\n" +
+	"\x06effect\x18\x0e \x01(\tR\x06effect\"j\n" +
+	"\x16ResidencyReportRequest\x12\x1b\n" +
+	"\tfrom_unix\x18\x01 \x01(\x03R\bfromUnix\x12\x17\n" +
+	"\ato_unix\x18\x02 \x01(\x03R\x06toUnix\x12\x1a\n" +
+	"\bboundary\x18\x03 \x01(\tR\bboundary\"\xb7\x02\n" +
+	"\x14ResidencyReportChunk\x129\n" +
+	"\x05stage\x18\x01 \x01(\x0e2#.dona.v1.ResidencyReportChunk.StageR\x05stage\x12#\n" +
+	"\rfetched_bytes\x18\x02 \x01(\x04R\ffetchedBytes\x12\x12\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data\x12<\n" +
+	"\n" +
+	"conclusion\x18\x04 \x01(\v2\x1c.dona.v1.ResidencyConclusionR\n" +
+	"conclusion\"m\n" +
+	"\x05Stage\x12\x15\n" +
+	"\x11STAGE_UNSPECIFIED\x10\x00\x12\x11\n" +
+	"\rSTAGE_WAITING\x10\x01\x12\x12\n" +
+	"\x0eSTAGE_FETCHING\x10\x02\x12\x13\n" +
+	"\x0fSTAGE_VERIFYING\x10\x03\x12\x11\n" +
+	"\rSTAGE_SENDING\x10\x042\xd8\x03\n" +
 	"\aRegions\x12=\n" +
 	"\tSetRegion\x12\x19.dona.v1.SetRegionRequest\x1a\x15.dona.v1.RegionChange\x12C\n" +
 	"\fDeleteRegion\x12\x1c.dona.v1.DeleteRegionRequest\x1a\x15.dona.v1.RegionChange\x12E\n" +
 	"\vListRegions\x12\x1b.dona.v1.ListRegionsRequest\x1a\x19.dona.v1.ListRegionsReply\x12W\n" +
 	"\x13GetAttestationIndex\x12 .dona.v1.AttestationIndexRequest\x1a\x1e.dona.v1.AttestationIndexReply\x12Q\n" +
-	"\x0fListRecentFlows\x12\x1f.dona.v1.ListRecentFlowsRequest\x1a\x1d.dona.v1.ListRecentFlowsReplyB\x8f\x01\n" +
+	"\x0fListRecentFlows\x12\x1f.dona.v1.ListRecentFlowsRequest\x1a\x1d.dona.v1.ListRecentFlowsReply\x12V\n" +
+	"\x12GetResidencyReport\x12\x1f.dona.v1.ResidencyReportRequest\x1a\x1d.dona.v1.ResidencyReportChunk0\x01B\x8f\x01\n" +
 	"\vcom.dona.v1B\fRegionsProtoP\x01Z5github.com/dodona-project/dodona/proto/dona/v1;donav1\xa2\x02\x03DXX\xaa\x02\aDona.V1\xca\x02\aDona\\V1\xe2\x02\x13Dona\\V1\\GPBMetadata\xea\x02\bDona::V1b\x06proto3"
 
 var (
@@ -1198,53 +1970,73 @@ func file_dona_v1_regions_proto_rawDescGZIP() []byte {
 	return file_dona_v1_regions_proto_rawDescData
 }
 
-var file_dona_v1_regions_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_dona_v1_regions_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_dona_v1_regions_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_dona_v1_regions_proto_goTypes = []any{
-	(*Region)(nil),                  // 0: dona.v1.Region
-	(*SetRegionRequest)(nil),        // 1: dona.v1.SetRegionRequest
-	(*DeleteRegionRequest)(nil),     // 2: dona.v1.DeleteRegionRequest
-	(*RegionChange)(nil),            // 3: dona.v1.RegionChange
-	(*ReleasedCaller)(nil),          // 4: dona.v1.ReleasedCaller
-	(*LostService)(nil),             // 5: dona.v1.LostService
-	(*ExcludedEndpoint)(nil),        // 6: dona.v1.ExcludedEndpoint
-	(*ListRegionsRequest)(nil),      // 7: dona.v1.ListRegionsRequest
-	(*ListRegionsReply)(nil),        // 8: dona.v1.ListRegionsReply
-	(*AttestationIndexRequest)(nil), // 9: dona.v1.AttestationIndexRequest
-	(*AttestationIndexReply)(nil),   // 10: dona.v1.AttestationIndexReply
-	(*ListRecentFlowsRequest)(nil),  // 11: dona.v1.ListRecentFlowsRequest
-	(*ListRecentFlowsReply)(nil),    // 12: dona.v1.ListRecentFlowsReply
-	(*CallFlow)(nil),                // 13: dona.v1.CallFlow
-	(*ResidencyGap)(nil),            // 14: dona.v1.ResidencyGap
-	(*Ingress)(nil),                 // 15: dona.v1.Ingress
-	(*Endpoint)(nil),                // 16: dona.v1.Endpoint
+	(ResidencyReportChunk_Stage)(0), // 0: dona.v1.ResidencyReportChunk.Stage
+	(*Region)(nil),                  // 1: dona.v1.Region
+	(*SetRegionRequest)(nil),        // 2: dona.v1.SetRegionRequest
+	(*DeleteRegionRequest)(nil),     // 3: dona.v1.DeleteRegionRequest
+	(*RegionChange)(nil),            // 4: dona.v1.RegionChange
+	(*ReleasedCaller)(nil),          // 5: dona.v1.ReleasedCaller
+	(*LostService)(nil),             // 6: dona.v1.LostService
+	(*ExcludedEndpoint)(nil),        // 7: dona.v1.ExcludedEndpoint
+	(*ListRegionsRequest)(nil),      // 8: dona.v1.ListRegionsRequest
+	(*ListRegionsReply)(nil),        // 9: dona.v1.ListRegionsReply
+	(*AttestationIndexRequest)(nil), // 10: dona.v1.AttestationIndexRequest
+	(*AttestationIndexReply)(nil),   // 11: dona.v1.AttestationIndexReply
+	(*ListRecentFlowsRequest)(nil),  // 12: dona.v1.ListRecentFlowsRequest
+	(*ListRecentFlowsReply)(nil),    // 13: dona.v1.ListRecentFlowsReply
+	(*ResidencyConclusion)(nil),     // 14: dona.v1.ResidencyConclusion
+	(*ResidencyTerm)(nil),           // 15: dona.v1.ResidencyTerm
+	(*FlowPicture)(nil),             // 16: dona.v1.FlowPicture
+	(*CallFlow)(nil),                // 17: dona.v1.CallFlow
+	(*ResidencyGap)(nil),            // 18: dona.v1.ResidencyGap
+	(*ResidencyReportRequest)(nil),  // 19: dona.v1.ResidencyReportRequest
+	(*ResidencyReportChunk)(nil),    // 20: dona.v1.ResidencyReportChunk
+	(*FlowPicture_Drawing)(nil),     // 21: dona.v1.FlowPicture.Drawing
+	(*FlowPicture_Shape)(nil),       // 22: dona.v1.FlowPicture.Shape
+	(*Ingress)(nil),                 // 23: dona.v1.Ingress
+	(*Endpoint)(nil),                // 24: dona.v1.Endpoint
 }
 var file_dona_v1_regions_proto_depIdxs = []int32{
-	0,  // 0: dona.v1.RegionChange.region:type_name -> dona.v1.Region
-	0,  // 1: dona.v1.RegionChange.previous:type_name -> dona.v1.Region
-	5,  // 2: dona.v1.RegionChange.lost_services:type_name -> dona.v1.LostService
-	15, // 3: dona.v1.RegionChange.lost_ingresses:type_name -> dona.v1.Ingress
-	6,  // 4: dona.v1.RegionChange.excluded_endpoints:type_name -> dona.v1.ExcludedEndpoint
-	4,  // 5: dona.v1.RegionChange.released_callers:type_name -> dona.v1.ReleasedCaller
-	16, // 6: dona.v1.ExcludedEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	0,  // 7: dona.v1.ListRegionsReply.regions:type_name -> dona.v1.Region
-	0,  // 8: dona.v1.ListRecentFlowsReply.regions:type_name -> dona.v1.Region
-	13, // 9: dona.v1.ListRecentFlowsReply.flows:type_name -> dona.v1.CallFlow
-	14, // 10: dona.v1.ListRecentFlowsReply.gaps:type_name -> dona.v1.ResidencyGap
-	1,  // 11: dona.v1.Regions.SetRegion:input_type -> dona.v1.SetRegionRequest
-	2,  // 12: dona.v1.Regions.DeleteRegion:input_type -> dona.v1.DeleteRegionRequest
-	7,  // 13: dona.v1.Regions.ListRegions:input_type -> dona.v1.ListRegionsRequest
-	9,  // 14: dona.v1.Regions.GetAttestationIndex:input_type -> dona.v1.AttestationIndexRequest
-	11, // 15: dona.v1.Regions.ListRecentFlows:input_type -> dona.v1.ListRecentFlowsRequest
-	3,  // 16: dona.v1.Regions.SetRegion:output_type -> dona.v1.RegionChange
-	3,  // 17: dona.v1.Regions.DeleteRegion:output_type -> dona.v1.RegionChange
-	8,  // 18: dona.v1.Regions.ListRegions:output_type -> dona.v1.ListRegionsReply
-	10, // 19: dona.v1.Regions.GetAttestationIndex:output_type -> dona.v1.AttestationIndexReply
-	12, // 20: dona.v1.Regions.ListRecentFlows:output_type -> dona.v1.ListRecentFlowsReply
-	16, // [16:21] is the sub-list for method output_type
-	11, // [11:16] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	1,  // 0: dona.v1.RegionChange.region:type_name -> dona.v1.Region
+	1,  // 1: dona.v1.RegionChange.previous:type_name -> dona.v1.Region
+	6,  // 2: dona.v1.RegionChange.lost_services:type_name -> dona.v1.LostService
+	23, // 3: dona.v1.RegionChange.lost_ingresses:type_name -> dona.v1.Ingress
+	7,  // 4: dona.v1.RegionChange.excluded_endpoints:type_name -> dona.v1.ExcludedEndpoint
+	5,  // 5: dona.v1.RegionChange.released_callers:type_name -> dona.v1.ReleasedCaller
+	24, // 6: dona.v1.ExcludedEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	1,  // 7: dona.v1.ListRegionsReply.regions:type_name -> dona.v1.Region
+	1,  // 8: dona.v1.ListRecentFlowsReply.regions:type_name -> dona.v1.Region
+	17, // 9: dona.v1.ListRecentFlowsReply.flows:type_name -> dona.v1.CallFlow
+	18, // 10: dona.v1.ListRecentFlowsReply.gaps:type_name -> dona.v1.ResidencyGap
+	14, // 11: dona.v1.ListRecentFlowsReply.conclusion:type_name -> dona.v1.ResidencyConclusion
+	15, // 12: dona.v1.ListRecentFlowsReply.statuses:type_name -> dona.v1.ResidencyTerm
+	15, // 13: dona.v1.ListRecentFlowsReply.reasons:type_name -> dona.v1.ResidencyTerm
+	16, // 14: dona.v1.ListRecentFlowsReply.picture:type_name -> dona.v1.FlowPicture
+	21, // 15: dona.v1.FlowPicture.drawings:type_name -> dona.v1.FlowPicture.Drawing
+	15, // 16: dona.v1.FlowPicture.legend:type_name -> dona.v1.ResidencyTerm
+	0,  // 17: dona.v1.ResidencyReportChunk.stage:type_name -> dona.v1.ResidencyReportChunk.Stage
+	14, // 18: dona.v1.ResidencyReportChunk.conclusion:type_name -> dona.v1.ResidencyConclusion
+	22, // 19: dona.v1.FlowPicture.Drawing.shapes:type_name -> dona.v1.FlowPicture.Shape
+	2,  // 20: dona.v1.Regions.SetRegion:input_type -> dona.v1.SetRegionRequest
+	3,  // 21: dona.v1.Regions.DeleteRegion:input_type -> dona.v1.DeleteRegionRequest
+	8,  // 22: dona.v1.Regions.ListRegions:input_type -> dona.v1.ListRegionsRequest
+	10, // 23: dona.v1.Regions.GetAttestationIndex:input_type -> dona.v1.AttestationIndexRequest
+	12, // 24: dona.v1.Regions.ListRecentFlows:input_type -> dona.v1.ListRecentFlowsRequest
+	19, // 25: dona.v1.Regions.GetResidencyReport:input_type -> dona.v1.ResidencyReportRequest
+	4,  // 26: dona.v1.Regions.SetRegion:output_type -> dona.v1.RegionChange
+	4,  // 27: dona.v1.Regions.DeleteRegion:output_type -> dona.v1.RegionChange
+	9,  // 28: dona.v1.Regions.ListRegions:output_type -> dona.v1.ListRegionsReply
+	11, // 29: dona.v1.Regions.GetAttestationIndex:output_type -> dona.v1.AttestationIndexReply
+	13, // 30: dona.v1.Regions.ListRecentFlows:output_type -> dona.v1.ListRecentFlowsReply
+	20, // 31: dona.v1.Regions.GetResidencyReport:output_type -> dona.v1.ResidencyReportChunk
+	26, // [26:32] is the sub-list for method output_type
+	20, // [20:26] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_regions_proto_init() }
@@ -1259,13 +2051,14 @@ func file_dona_v1_regions_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_regions_proto_rawDesc), len(file_dona_v1_regions_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   15,
+			NumEnums:      1,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_dona_v1_regions_proto_goTypes,
 		DependencyIndexes: file_dona_v1_regions_proto_depIdxs,
+		EnumInfos:         file_dona_v1_regions_proto_enumTypes,
 		MessageInfos:      file_dona_v1_regions_proto_msgTypes,
 	}.Build()
 	File_dona_v1_regions_proto = out.File

@@ -24,6 +24,7 @@ const (
 	Regions_ListRegions_FullMethodName         = "/dona.v1.Regions/ListRegions"
 	Regions_GetAttestationIndex_FullMethodName = "/dona.v1.Regions/GetAttestationIndex"
 	Regions_ListRecentFlows_FullMethodName     = "/dona.v1.Regions/ListRecentFlows"
+	Regions_GetResidencyReport_FullMethodName  = "/dona.v1.Regions/GetResidencyReport"
 )
 
 // RegionsClient is the client API for Regions service.
@@ -75,9 +76,11 @@ type RegionsClient interface {
 	//
 	// Durability: durable.
 	//
-	// Audit: pending counts are appended first.
+	// Audit: pending counts are appended first, and then totals in `@totals`.
 	GetAttestationIndex(ctx context.Context, in *AttestationIndexRequest, opts ...grpc.CallOption) (*AttestationIndexReply, error)
-	// Returns the calls that were reported recently, by their regions. They are not signed.
+	// Returns the verdict, the calls and the gaps of the last 15 minutes, as the auditor's page has
+	// them. They are not signed. If every boundary is younger, the period begins with the first. It
+	// ends where the callers have reported, a few seconds ago.
 	//
 	// Errors: only the common ones.
 	//
@@ -85,6 +88,19 @@ type RegionsClient interface {
 	//
 	// Audit: none.
 	ListRecentFlows(ctx context.Context, in *ListRecentFlowsRequest, opts ...grpc.CallOption) (*ListRecentFlowsReply, error)
+	// Sends a ZIP file with the directory that `dona attest fetch --all` writes, and with the auditor's
+	// page as `report.html`. The file is complete only if the last message has a conclusion.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: the time range is invalid, as for GetAttestation; the boundary's name is invalid.
+	// - FAILED_PRECONDITION: the boundary did not exist in the period; the records do not verify; they
+	//   exceed 1 GiB, or a quarter of the free space in the host's data directory.
+	// - RESOURCE_EXHAUSTED: this host is already sending two reports, or cannot write their files.
+	//
+	// Durability: durable.
+	//
+	// Audit: pending counts are appended first, and then totals in `@totals`.
+	GetResidencyReport(ctx context.Context, in *ResidencyReportRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ResidencyReportChunk], error)
 }
 
 type regionsClient struct {
@@ -145,6 +161,25 @@ func (c *regionsClient) ListRecentFlows(ctx context.Context, in *ListRecentFlows
 	return out, nil
 }
 
+func (c *regionsClient) GetResidencyReport(ctx context.Context, in *ResidencyReportRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ResidencyReportChunk], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Regions_ServiceDesc.Streams[0], Regions_GetResidencyReport_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ResidencyReportRequest, ResidencyReportChunk]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Regions_GetResidencyReportClient = grpc.ServerStreamingClient[ResidencyReportChunk]
+
 // RegionsServer is the server API for Regions service.
 // All implementations must embed UnimplementedRegionsServer
 // for forward compatibility.
@@ -194,9 +229,11 @@ type RegionsServer interface {
 	//
 	// Durability: durable.
 	//
-	// Audit: pending counts are appended first.
+	// Audit: pending counts are appended first, and then totals in `@totals`.
 	GetAttestationIndex(context.Context, *AttestationIndexRequest) (*AttestationIndexReply, error)
-	// Returns the calls that were reported recently, by their regions. They are not signed.
+	// Returns the verdict, the calls and the gaps of the last 15 minutes, as the auditor's page has
+	// them. They are not signed. If every boundary is younger, the period begins with the first. It
+	// ends where the callers have reported, a few seconds ago.
 	//
 	// Errors: only the common ones.
 	//
@@ -204,6 +241,19 @@ type RegionsServer interface {
 	//
 	// Audit: none.
 	ListRecentFlows(context.Context, *ListRecentFlowsRequest) (*ListRecentFlowsReply, error)
+	// Sends a ZIP file with the directory that `dona attest fetch --all` writes, and with the auditor's
+	// page as `report.html`. The file is complete only if the last message has a conclusion.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: the time range is invalid, as for GetAttestation; the boundary's name is invalid.
+	// - FAILED_PRECONDITION: the boundary did not exist in the period; the records do not verify; they
+	//   exceed 1 GiB, or a quarter of the free space in the host's data directory.
+	// - RESOURCE_EXHAUSTED: this host is already sending two reports, or cannot write their files.
+	//
+	// Durability: durable.
+	//
+	// Audit: pending counts are appended first, and then totals in `@totals`.
+	GetResidencyReport(*ResidencyReportRequest, grpc.ServerStreamingServer[ResidencyReportChunk]) error
 	mustEmbedUnimplementedRegionsServer()
 }
 
@@ -228,6 +278,9 @@ func (UnimplementedRegionsServer) GetAttestationIndex(context.Context, *Attestat
 }
 func (UnimplementedRegionsServer) ListRecentFlows(context.Context, *ListRecentFlowsRequest) (*ListRecentFlowsReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListRecentFlows not implemented")
+}
+func (UnimplementedRegionsServer) GetResidencyReport(*ResidencyReportRequest, grpc.ServerStreamingServer[ResidencyReportChunk]) error {
+	return status.Error(codes.Unimplemented, "method GetResidencyReport not implemented")
 }
 func (UnimplementedRegionsServer) mustEmbedUnimplementedRegionsServer() {}
 func (UnimplementedRegionsServer) testEmbeddedByValue()                 {}
@@ -340,6 +393,17 @@ func _Regions_ListRecentFlows_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Regions_GetResidencyReport_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ResidencyReportRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(RegionsServer).GetResidencyReport(m, &grpc.GenericServerStream[ResidencyReportRequest, ResidencyReportChunk]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Regions_GetResidencyReportServer = grpc.ServerStreamingServer[ResidencyReportChunk]
+
 // Regions_ServiceDesc is the grpc.ServiceDesc for Regions service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -368,6 +432,12 @@ var Regions_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Regions_ListRecentFlows_Handler,
 		},
 	},
-	Streams:  []grpc.StreamDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "GetResidencyReport",
+			Handler:       _Regions_GetResidencyReport_Handler,
+			ServerStreams: true,
+		},
+	},
 	Metadata: "dona/v1/regions.proto",
 }

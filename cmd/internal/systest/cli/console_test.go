@@ -28,7 +28,7 @@ func TestConsole(t *testing.T) {
 	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/console.test.js"`))
 }
 
-// TestConsoleResidency compares the console's picture of calls with that of the auditor's page.
+// TestConsoleResidency compares the console's verdict and picture with those of the report that it downloads.
 func TestConsoleResidency(t *testing.T) {
 	s := consoleSandbox(t)
 	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/residency.test.js"`))

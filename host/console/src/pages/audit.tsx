@@ -14,9 +14,16 @@ import { usePermissions } from "../session";
 const clusterLogs = new Map([
   ["@host", "Hosts and access"],
   ["@pool", "Proxy pool"],
+  ["@totals", "Daily totals"],
 ]);
 
 function kindOptions(log: string) {
+  if (log === "@totals")
+    return [
+      ["total.flows", "Calls"],
+      ["total.gaps", "Gaps"],
+      ["total.change", "Changes of the rules"],
+    ];
   if (log === "@pool")
     return [
       ["pool.config,pool.routing,pool.upstream", "Configuration"],

@@ -1,102 +1,120 @@
-import type { CallFlow, ListRecentFlowsReply, ResidencyGap } from "../api.gen";
+import type { CallFlow, ListRecentFlowsReply, ResidencyGap, ResidencyTerm } from "../api.gen";
 import { FlowPicture } from "../components/flow-picture";
 import { Badge, Card, Empty, Loaded, Notice, Page, type Tone } from "../components/layout";
 import { Table } from "../components/table";
-import { gapKinds, severity, statusOf } from "../flow-picture";
-import { clock, count, duration, num, plural, sum } from "../format";
+import { clock, count, num, printable } from "../format";
 import { useQuery } from "../query";
 import { serviceLink } from "../router";
+import { MissingCallers } from "./residency-callers";
+import { Conclusion } from "./residency-conclusion";
+import { Download } from "./residency-download";
 
 const badges: Record<string, Tone> = { left: "bad", excepted: "info", unproven: "warn", stayed: "good" };
+const termOf = (terms: ResidencyTerm[], name?: string) => terms.find((term) => term.name === name) ?? { label: name };
 
-function Calls({ flows }: { flows: CallFlow[] }) {
-  const rank = (flow: CallFlow) => severity(statusOf(flow).tone);
+function Terms({ terms }: { terms: ResidencyTerm[] }) {
+  if (!terms.length) return null;
   return (
-    <Table
-      rows={flows.toSorted((a, b) => rank(a) - rank(b))}
-      id={({ count, failed, ...route }) => JSON.stringify(route)}
-      empty={<Empty title="No calls were reported">That does not show that nothing left a boundary.</Empty>}
-      columns={[
-        ["Caller", (flow) => flow.caller],
-        ["Service", (flow) => <a href={serviceLink(flow.service)}>{flow.service}</a>],
-        ["From", (flow) => flow.caller_region],
-        ["To", (flow) => flow.endpoint_region],
-        ["Calls", (flow) => count(flow.count), "number"],
-        ["Failed", (flow) => count(flow.failed), "number"],
-        [
-          "Result",
-          (flow) => {
-            const { tone, label, meaning } = statusOf(flow);
-            return (
-              <span title={meaning}>
-                <Badge tone={badges[tone] ?? "neutral"}>{label}</Badge>
-              </span>
-            );
-          },
-        ],
-      ]}
-    />
+    <dl class="terms note">
+      {terms.map(({ name, label, meaning, tone = "none" }) => (
+        <div key={name} class={`tone-${tone}`}>
+          <dt>{label}</dt>
+          <dd>{meaning}</dd>
+        </div>
+      ))}
+    </dl>
   );
 }
 
-function Gaps({ gaps }: { gaps: ResidencyGap[] }) {
-  const kindOf = (gap: ResidencyGap) => gapKinds.find((kind) => kind.reason === gap.reason);
+function Calls({ flows, statuses }: { flows: CallFlow[]; statuses: ResidencyTerm[] }) {
   return (
-    <Table
-      rows={gaps}
-      id={(gap) => `${gap.reason} ${gap.caller} ${gap.caller_region}`}
-      empty={null}
-      columns={[
-        ["Gap", (gap) => <span title={kindOf(gap)?.meaning}>{kindOf(gap)?.title ?? gap.reason}</span>],
-        ["Caller", (gap) => gap.caller],
-        ["Region", (gap) => gap.caller_region],
-        ["Count", (gap) => kindOf(gap)?.unit && count(gap.count), "number"],
-        ["Longest", (gap) => gap.longest_ms && duration(num(gap.longest_ms)), "number"],
-      ]}
-    />
+    <Card title="Calls">
+      <Table
+        rows={flows}
+        id={({ count, failed, open, ...route }) => JSON.stringify(route)}
+        empty={<Empty title="No calls were reported" />}
+        columns={[
+          ["Caller", (flow) => flow.caller],
+          ["Service", (flow) => <a href={serviceLink(flow.service)}>{flow.service}</a>],
+          ["From", (flow) => flow.caller_region],
+          ["To", (flow) => flow.endpoint_region],
+          ["Calls", (flow) => count(flow.count) + (flow.open ? ` (${count(flow.open)} open)` : ""), "number"],
+          ["Failed", (flow) => count(flow.failed), "number"],
+          [
+            "Result",
+            (flow) => {
+              const { tone = "", label } = termOf(statuses, flow.status);
+              return <Badge tone={badges[tone] ?? "neutral"}>{label}</Badge>;
+            },
+          ],
+        ]}
+      />
+      <Terms terms={statuses} />
+    </Card>
+  );
+}
+
+function Gaps({ gaps, reasons }: { gaps: ResidencyGap[]; reasons: ResidencyTerm[] }) {
+  const counted = (gap: ResidencyGap) => {
+    const { unit } = termOf(reasons, gap.reason);
+    return unit && `${unit}: ${count(gap.count)}`;
+  };
+  return (
+    <Card title="Gaps" note="What the records cannot show.">
+      <Table
+        rows={gaps}
+        id={({ count, longest_ms, to_ms, ...gap }) => JSON.stringify(gap)}
+        empty={null}
+        columns={[
+          ["Gap", (gap) => termOf(reasons, gap.reason).label],
+          ["Concerns", (gap) => printable(gap.subject), "wide"],
+          ["When", (gap) => `${clock(gap.from_ms)} to ${gap.open ? "now" : clock(gap.to_ms)}`],
+          ["Count", counted],
+          ["Effect", (gap) => <Badge tone={gap.risk === "uncounted" ? "neutral" : "warn"}>{gap.effect}</Badge>],
+        ]}
+      />
+      <Terms terms={reasons} />
+    </Card>
   );
 }
 
 function Recent({ reply }: { reply: ListRecentFlowsReply }) {
-  const { regions = [], flows = [], gaps, incomplete } = reply;
-  if (!regions.length && !flows.length)
-    return (
-      <div class="card">
-        <Empty icon="residency" title="No regions are defined">
-          Calls are counted by region once you run <code>dona region set NAME --boundary NAME</code>
-        </Empty>
-      </div>
-    );
-  const crossings = sum(flows.filter((flow) => flow.result === "crossing").map((flow) => flow.count));
+  const { regions = [], flows = [], gaps, statuses = [], reasons = [], conclusion, picture, incomplete } = reply;
   const period = [reply.from_unix, reply.to_unix].map((seconds) => clock(num(seconds) * 1000)).join(" to ");
+  const boundaries = [...new Set(regions.flatMap((region) => region.boundary ?? []))];
+  const used = regions.length > 0 || flows.length > 0;
   return (
     <>
-      {crossings > 0 && (
-        <Notice tone="bad">{`${plural(crossings, "call")} left a boundary without an exception.`}</Notice>
+      {used && conclusion && (
+        <Conclusion name="Conclusion" conclusion={conclusion}>
+          <p class="note">
+            This covers only {period}, in your time zone, and is not signed. For another period, download the auditor's
+            report.
+          </p>
+        </Conclusion>
+      )}
+      {!regions.length && (
+        <div class="card">
+          <Empty icon="residency" title="No regions are defined">
+            Calls are neither restricted nor counted until you run <code>dona region set NAME --boundary NAME</code>
+          </Empty>
+        </div>
       )}
       {incomplete && (
         <Notice tone="warn">
-          Some recent calls are missing, because there are too many or their entries are archived or corrupt.
+          This page omits some recent calls or gaps, because there are too many or their entries are archived or
+          corrupt. The auditor's report has all that can be read.
         </Notice>
       )}
-      <Card title="Calls between regions" note={`Reported from ${period}. Totals are a minimum.`}>
-        <FlowPicture flows={flows} regions={regions} />
-      </Card>
-      {gaps && (
-        <Card title="Gaps" note="Calls may be missing from the totals, or may not have followed the rules.">
-          <Gaps gaps={gaps} />
+      <MissingCallers />
+      {picture?.drawings && (
+        <Card title="Calls between regions">
+          <FlowPicture picture={picture} />
         </Card>
       )}
-      <Card
-        title="Calls"
-        note={
-          <>
-            These figures are not signed. For an auditor's report, run <code>dona attest fetch --all --out DIR</code>
-          </>
-        }
-      >
-        <Calls flows={flows} />
-      </Card>
+      {used && gaps && <Gaps gaps={gaps} reasons={reasons} />}
+      <Download boundaries={boundaries} />
+      {used && <Calls flows={flows} statuses={statuses} />}
     </>
   );
 }
