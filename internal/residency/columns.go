@@ -131,7 +131,7 @@ func (t table) each(value func(key string) string, fn func(*row)) error {
 	for more := true; more && r.err == nil; {
 		for i := range columns {
 			var continues bool
-			r.values[i], columns[i], continues = strings.Cut(columns[i], ",")
+			r.values[i], columns[i], continues = cutValue(columns[i])
 			if i == 0 {
 				more = continues
 			}
@@ -142,6 +142,16 @@ func (t table) each(value func(key string) string, fn func(*row)) error {
 		fn(r)
 	}
 	return r.err
+}
+
+// cutValue is strings.Cut at a comma. Most values have only a few bytes, for which a loop is faster.
+func cutValue(column string) (value, rest string, found bool) {
+	for i := range len(column) {
+		if column[i] == ',' {
+			return column[:i], column[i+1:], true
+		}
+	}
+	return column, "", false
 }
 
 // A row keeps an error of its conversions.
