@@ -89,6 +89,7 @@ func (c *Collector) Report(boundary string) (*Report, error) {
 	slices.SortFunc(r.Flows, compareFlows)
 	r.addRules(x, changes, max(r.FromMS, c.knownMS))
 	slices.SortFunc(r.Gaps, compareGaps)
+	r.Gaps = withoutCovered(r.Gaps)
 	if boundary != "" && len(r.subjects()) == 0 {
 		return nil, r.unknownBoundary()
 	}

@@ -106,6 +106,26 @@ func compareGaps(a, b Gap) int {
 		cmp.Compare(a.Subject(), b.Subject()), cmp.Compare(a.Boundary, b.Boundary), cmp.Compare(a.ToMS, b.ToMS))
 }
 
+// withoutCovered leaves out a gap for which, in this period, the same caller has a more serious one.
+// A gap whose risk rose has a row for its whole time, and another from the rise on. gaps are sorted.
+func withoutCovered(gaps []Gap) []Gap {
+	kept := gaps[:0]
+	worst := map[Gap]int{}
+	for _, g := range gaps {
+		key := Gap{Reason: g.Reason, Service: g.Service, Caller: g.Caller, CallerRegion: g.CallerRegion, Instance: g.Instance, Open: g.Open}
+		at, found := worst[key]
+		if found && !g.Risk.MayLeave() && kept[at].Contains(g.Span) {
+			kept[at].Count = max(kept[at].Count, g.Count)
+			continue
+		}
+		if !found && g.Risk.MayLeave() {
+			worst[key] = len(kept)
+		}
+		kept = append(kept, g)
+	}
+	return kept
+}
+
 // A gapGroup has the gaps of one reason and risk.
 type gapGroup struct {
 	gapKind

@@ -189,6 +189,18 @@ func TestOpenGapIsInEveryPeriod(t *testing.T) {
 	}
 }
 
+func TestGapWhoseRiskRoseSpoilsOnlyTheLaterTime(t *testing.T) {
+	c := newShop(t)
+	c.gap(residency.Gap{Reason: residency.Disconnected, Caller: "front", Risk: residency.Uncounted, Count: 1, Span: spanFrom(5, 240*time.Hour)})
+	c.gap(residency.Gap{Reason: residency.Disconnected, Caller: "front", Risk: residency.MayCross, Span: spanFrom(12, 72*time.Hour)})
+	if r, _ := c.report(c.fetch("--to", "2026-06-11"), 0, "--boundary", "eu"); r.Verdict != residencyreport.NothingLeft {
+		t.Errorf("before the rise: %s", r.Conclusion)
+	}
+	if r, _ := c.report(c.fetch("--from", "2026-06-13"), 11, "--boundary", "eu"); len(r.Gaps) != 1 || r.Gaps[0].Count != 1 {
+		t.Errorf("after the rise: %+v", r.Gaps)
+	}
+}
+
 func TestRulesOfAnEarlierPeriod(t *testing.T) {
 	c := newShop(t)
 	c.setException("rates", true)
