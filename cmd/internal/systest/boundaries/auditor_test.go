@@ -13,6 +13,7 @@ import (
 
 func TestAnAuditorReturnsToEarlierReports(t *testing.T) {
 	s := newSingleHost(t).servePay()
+	s.Export("XDG_CONFIG_HOME=" + s.Path("config")) // has the default checkpoint
 	s.defineRegions()
 	proxy := s.startProxy("kiosk", "pay")
 	for _, month := range []string{"jan", "feb", "mar", "apr"} {

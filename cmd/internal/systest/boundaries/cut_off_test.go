@@ -52,7 +52,7 @@ func TestCallersThatAreCutOffBeforeTheBoundary(t *testing.T) {
 	s.sendAbroad(kiosk)
 	second.end()
 	second.await(exitsWith(exitMayHaveLeft), blames("kiosk"), blames("booth"))
-	s.MustPrint(0, "kiosk", verifyCommand+"audit --no-memory") // only --boundary makes it fail
+	s.MustPrint(0, "may have left", verifyCommand+"audit --no-memory") // only --boundary makes it fail
 
 	s.stage("kiosk returns")
 	kiosk.dropPackets(false)
