@@ -57,7 +57,7 @@ function Calls({ flows, statuses }: { flows: CallFlow[]; statuses: ResidencyTerm
 function Gaps({ gaps, reasons }: { gaps: ResidencyGap[]; reasons: ResidencyTerm[] }) {
   const counted = (gap: ResidencyGap) => {
     const { unit } = termOf(reasons, gap.reason);
-    return unit && `${unit}: ${count(gap.count)}`;
+    return unit && gap.count && `${unit}: ${count(gap.count)}`;
   };
   return (
     <Card title="Gaps" note="What the records cannot show.">
@@ -96,7 +96,7 @@ function Recent({ reply }: { reply: ListRecentFlowsReply }) {
       {!regions.length && (
         <div class="card">
           <Empty icon="residency" title="No regions are defined">
-            Calls are neither restricted nor counted until you run <code>dona region set NAME --boundary NAME</code>
+            No boundary restricts calls until you run <code>dona region set NAME --boundary NAME</code>
           </Empty>
         </div>
       )}
