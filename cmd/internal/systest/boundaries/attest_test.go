@@ -123,11 +123,9 @@ func compare(lines []logLine, flows []flow) error {
 	routes := map[route]sides{}
 	for _, l := range lines {
 		r := routes[l.route]
-		switch {
-		case l.preview: // a proxy does not report these
-		case l.failed:
+		if l.failed {
 			r.logged.failed++
-		default:
+		} else {
 			r.logged.succeeded++
 		}
 		routes[l.route] = r
