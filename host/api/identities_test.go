@@ -270,6 +270,14 @@ func TestOtherObjects(t *testing.T) {
 			_, err := donav1.NewEndpointSyncClient(conn).SyncVariants(ctx(t), &donav1.SyncVariantsRequest{Source: name, Service: "synced", Stable: &donav1.SyncedVariant{Name: "v1"}})
 			return err
 		}, codes.OK},
+		donav1.Callers_ListMissingPods_FullMethodName: {e.as(mtls(ca.Source("/controller/k1"))), "k1", [2]string{"k2", "nope"}, func(conn *grpc.ClientConn, name string) error {
+			_, err := donav1.NewCallersClient(conn).ListMissingPods(ctx(t), &donav1.ListMissingPodsRequest{Source: name})
+			return err
+		}, codes.OK},
+		donav1.Callers_ReportDeletedPods_FullMethodName: {e.as(mtls(ca.Source("/controller/k1"))), "k1", [2]string{"k2", "nope"}, func(conn *grpc.ClientConn, name string) error {
+			_, err := donav1.NewCallersClient(conn).ReportDeletedPods(ctx(t), &donav1.ReportDeletedPodsRequest{Source: name})
+			return err
+		}, codes.OK},
 		donav1.EndpointSync_ListSyncedEndpoints_FullMethodName: {e.as(mtls(ca.Source("/controller/k1"))), "k1", [2]string{"k2", "nope"}, func(conn *grpc.ClientConn, name string) error {
 			_, err := donav1.NewEndpointSyncClient(conn).ListSyncedEndpoints(ctx(t), &donav1.ListSyncedEndpointsRequest{Source: name})
 			return err

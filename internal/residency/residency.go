@@ -20,6 +20,9 @@ const (
 	KindGap = "residency.gap"
 )
 
+// RestoreReason is the reason of an entry for a rule that the hosts wrote back to their store.
+const RestoreReason = "restored after the store lost it"
+
 // Source is how a region is known.
 type Source string
 

@@ -2,9 +2,11 @@ package residencyreport
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/dodona-project/dodona/internal/attestindex"
 	"github.com/dodona-project/dodona/internal/residency"
@@ -69,10 +71,16 @@ func (c *Collector) unavailable(chain string, firstMS int64, expired bool) {
 	c.chain(chain).gaps[gap] = &gap
 }
 
+// maxLead is how far the clock of whoever chose the period may be ahead.
+const maxLead = 5 * time.Second
+
 // Report concludes. boundary, unless it is empty, limits the conclusion to that boundary, and must
 // have existed in the period. An error is an [attest.Fault].
 func (c *Collector) Report(boundary string) (*Report, error) {
 	x := c.index
+	if c.asked.FromMS > x.IssuedMS+maxLead.Milliseconds() { // a mistyped start must not pass as a quiet period
+		return nil, &attest.Fault{Cause: fmt.Sprintf("the period begins on %s, but the records were fetched on %s; correct --from", Time(c.asked.FromMS), Time(x.IssuedMS))}
+	}
 	r := &Report{
 		TrustDomain: x.TrustDomain, KeyID: x.KeyID, IssuedMS: x.IssuedMS, Boundary: boundary,
 		FromMS: c.asked.FromMS, ToMS: max(c.asked.FromMS, c.asked.ToMS), defaultStart: c.asked.FromMS == 0,
@@ -98,7 +106,7 @@ func (c *Collector) Report(boundary string) (*Report, error) {
 }
 
 // defaultStart returns when the boundary, or the first of all, began, as far as entries are available.
-// Without a boundary, it is the time of the oldest row.
+// Without a boundary, or if the log has lost its creation, it is the time of the oldest row.
 func (c *Collector) defaultStart(changes []Change, boundary string) int64 {
 	whole := &Report{FromMS: max(c.knownMS, 1), ToMS: c.asked.ToMS, Boundary: boundary}
 	start := int64(math.MaxInt64)
@@ -107,13 +115,19 @@ func (c *Collector) defaultStart(changes []Change, boundary string) int64 {
 			start = min(start, spans[len(spans)-1].FromMS)
 		}
 	}
-	// A start of 1 is a boundary whose creation the log has lost.
-	if start > 1 && start != math.MaxInt64 {
+	wasRestored := slices.ContainsFunc(changes, func(c Change) bool { return c.restored && c.TimeMS == start })
+	creationIsLost := start == 1 || wasRestored
+	if start != math.MaxInt64 && !creationIsLost {
 		return start
 	}
 	oldest := c.asked.ToMS
 	for _, s := range c.chains {
 		oldest = min(oldest, cmp.Or(s.oldestMS, oldest))
+		for _, g := range s.gaps {
+			if g.Reason == residency.Restored { // its start may be the beginning of time
+				oldest = min(oldest, g.ToMS)
+			}
+		}
 	}
 	return max(oldest, c.knownMS)
 }

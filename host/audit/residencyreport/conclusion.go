@@ -45,7 +45,7 @@ func (r *Report) unknownBoundary() error {
 	if len(names) > 0 {
 		known = "they show " + list(names)
 	}
-	return &attest.Fault{Cause: fmt.Sprintf("the records show no boundary %.128q in this period; %s", r.Boundary, known)}
+	return &attest.Fault{Cause: fmt.Sprintf("the records show no boundary %.128q in this period (%s UTC); %s", r.Boundary, spanText(Span{FromMS: r.FromMS, ToMS: r.ToMS}), known)}
 }
 
 // A conclusion weighs the evidence of a report, and puts the result into sentences.

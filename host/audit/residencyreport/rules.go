@@ -37,12 +37,13 @@ type Change struct {
 
 	before, after *attestindex.Region // nil if the region did not exist
 	granted       bool
+	restored      bool // the hosts wrote it back to a store that had lost it, so it was made earlier
 }
 
 func changeOf(e residency.Change) Change {
 	c := Change{
 		Seq: e.Seq, TimeMS: e.TimeMS, Kind: e.Kind, Actor: e.Actor, Name: cmp.Or(e.Detail["region"], e.Detail["service"]),
-		Forced: e.Detail["forced"] == "true", granted: e.Detail["granted"] == "true",
+		Forced: e.Detail["forced"] == "true", granted: e.Detail["granted"] == "true", restored: e.Detail["reason"] == residency.RestoreReason,
 	}
 	if c.Kind == residency.KindForget {
 		c.Text = forgetText(e.Detail)
@@ -59,6 +60,9 @@ func changeOf(e residency.Change) Change {
 		c.before = region("previous_")
 	}
 	c.Text = c.describe()
+	if c.restored {
+		c.Text += " This repeats an earlier change that the database had lost."
+	}
 	return c
 }
 
@@ -208,6 +212,12 @@ func (r *Report) addRules(x *attestindex.Index, changes []Change, knownMS int64)
 }
 
 func (r *Report) addTimeGap(g Gap) {
+	endsWithRestore := slices.ContainsFunc(r.Changes, func(c Change) bool { return c.restored && c.TimeMS == g.ToMS })
+	for _, loss := range r.Gaps {
+		if endsWithRestore && loss.Reason == residency.Restored && loss.Overlaps(g.Span) { // the rules of that time are unknown
+			g.ToMS = min(g.ToMS, loss.FromMS)
+		}
+	}
 	if g.FromMS < g.ToMS {
 		g.Risk = residency.MayCross
 		r.Gaps = append(r.Gaps, g)

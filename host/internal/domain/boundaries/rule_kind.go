@@ -25,7 +25,7 @@ func RegionRules(log *audit.Log) rules.Kind {
 			table, err = table.Replace(lost[i].Name, regionOf(lost[i]), tx.Now())
 		}
 		if err == nil {
-			err = table.Save(tx, table.HasNetworks())
+			err = table.Restore(tx)
 		}
 		for i := 0; err == nil && i < len(lost); i++ {
 			e := entry(actor, lost[i].Name, &donav1.RegionChange{Region: regionOf(lost[i]), Previous: before.Get(lost[i].Name)})

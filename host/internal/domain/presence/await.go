@@ -88,6 +88,6 @@ func stillAwaited(ctx context.Context, st store.Store, endMS int64, some func(st
 
 func (a *assessor) awaits(c *caller) bool {
 	// One that has just returned can be far behind, and still be about to report.
-	isBack := a.boundaries && c.accounted() && c.hasRoutes() && c.connected()
+	isBack := a.owesAccounts(c) && c.connected()
 	return isBack || a.reports(c) || c.successor != nil
 }

@@ -161,7 +161,8 @@ func (c *caller) instance() string {
 		return ""
 	}
 	name := strings.Map(func(r rune) rune {
-		if r < unicode.MaxASCII && (unicode.IsLetter(r) || unicode.IsDigit(r)) || strings.ContainsRune("-._:/", r) {
+		isAlphanumeric := r < unicode.MaxASCII && (unicode.IsLetter(r) || unicode.IsDigit(r))
+		if isAlphanumeric || strings.ContainsRune("-._:/", r) {
 			return r
 		}
 		return '_'

@@ -75,7 +75,8 @@ func (l *Ledger) selectMissing(req *donav1.ForgetCallersRequest) (selected []*ca
 	for _, c := range l.byID() {
 		missing[c.id] = l.missing(c)
 		region := cmp.Or(c.origin().Place(l.table).Region, c.Region)
-		matches := (len(named) == 0 || named[c.id]) && cmp.Or(req.Caller, c.Service) == c.Service && cmp.Or(req.Region, region) == region
+		matchesID := len(named) == 0 || named[c.id]
+		matches := matchesID && cmp.Or(req.Caller, c.Service) == c.Service && cmp.Or(req.Region, region) == region
 		if missing[c.id] && matches {
 			selected = append(selected, c)
 		}

@@ -140,7 +140,12 @@ func entriesOf(callers []*caller) []store.Entry {
 
 // reports reports whether a caller is expected to send its next account soon.
 func (a *assessor) reports(c *caller) bool {
-	return a.boundaries && c.accounted() && c.hasRoutes() && !a.missing(c)
+	return a.owesAccounts(c) && !a.missing(c)
+}
+
+// owesAccounts reports whether a caller sends an account regularly for as long as it can.
+func (a *assessor) owesAccounts(c *caller) bool {
+	return a.boundaries && c.accounted() && c.hasRoutes()
 }
 
 // ReportedThrough returns the time before which every caller that sends an account has reported its

@@ -109,7 +109,8 @@ func (a *assessor) nextStep(c *caller) step {
 	isUnused := isGone && !a.hasRegionsSince(c.sinceMS()) && a.now-left >= missingKeptUnused.Milliseconds()
 	// Only a host that keeps no ledger changes a client's sessions and leaves this record as it is.
 	returnedElsewhere := c.connected() && c.LeftMs != 0
-	closedElsewhere := c.presence != nil && !c.connected() && c.presence.MissingMs == 0 && c.LeftMs == 0
+	hasNoSession := c.presence != nil && !c.connected()
+	closedElsewhere := hasNoSession && c.presence.MissingMs == 0 && c.LeftMs == 0
 	switch {
 	case isReplaced:
 		return endAt(residency.Disconnected, c.successor.StartedMs)

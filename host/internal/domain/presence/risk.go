@@ -33,7 +33,8 @@ func newAssessor(tx store.ReadTx) (*assessor, error) {
 
 // hasRegionsSince reports whether a region may have existed at or after a time.
 func (a *assessor) hasRegionsSince(ms int64) bool {
-	return a.corrupt || a.table.Defined() || a.table != nil && ms <= a.table.ChangedMS()
+	changedSince := a.table != nil && ms <= a.table.ChangedMS()
+	return a.corrupt || a.table.Defined() || changedSince
 }
 
 // missing reports whether a caller that has not ended has lost contact or stopped reporting.
@@ -142,7 +143,8 @@ func (a *assessor) restricted(c *caller) bool {
 
 // looser reports whether a caller with this open gap may be making calls that the current rules forbid.
 func (a *assessor) looser(c *caller, open residency.Gap) bool {
-	return open.Risk == residency.MayCross && (a.restricted(c) || c.Merged != nil && a.boundaries)
+	mayBeRestricted := a.restricted(c) || c.Merged != nil && a.boundaries
+	return open.Risk == residency.MayCross && mayBeRestricted
 }
 
 // unseen describes the snapshots that a caller had at the beginning of a span, or has watched since.

@@ -223,8 +223,8 @@ func (w *writer) setWatches(c *caller, u update) {
 	for service, held := range u.watches {
 		stored := c.watch(service)
 		// An account is newer than a watch that the record already has.
-		isNews := stored != nil && held.version != 0 && (stored.Version == 0 || !c.accounted())
-		if isNews {
+		isNews := stored.GetVersion() == 0 || !c.accounted()
+		if isNews && stored != nil && held.version != 0 {
 			stored.Version, stored.SinceMs = held.version, w.now
 		}
 	}

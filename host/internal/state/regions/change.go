@@ -119,6 +119,10 @@ func (t *Table) Save(tx store.Tx, excludesEndpoints bool) error {
 	return store.Save(tx, Key, t.state)
 }
 
+// Restore is Save for regions that the store had lost. It is not known when they replaced the stored
+// table, so that does not enter the history, and late calls are classified by the restored one.
+func (t *Table) Restore(tx store.Tx) error { return store.Save(tx, Key, t.state) }
+
 // Preview returns a transaction in which [Load] returns this table.
 func (t *Table) Preview(tx store.ReadTx) store.ReadTx { return preview{tx, t} }
 

@@ -19,6 +19,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/residency"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -32,7 +33,7 @@ const (
 	removalKept = 400 * 24 * time.Hour
 
 	// RestoreReason is the reason in the audit entry of a rule that was written back.
-	RestoreReason = "restored after the store lost it"
+	RestoreReason = residency.RestoreReason
 )
 
 // A Rule is one separately ordered part of a record. It is never modified.

@@ -201,6 +201,28 @@ func TestGapWhoseRiskRoseSpoilsOnlyTheLaterTime(t *testing.T) {
 	}
 }
 
+func TestDefaultPeriodIncludesTheLossOfItsBoundary(t *testing.T) {
+	c := newCluster(t)
+	c.day(10)
+	c.write("@host", "store.adopt", map[string]string{"generation": "2", "from_ms": "1", "to_ms": fmt.Sprint(c.now().UnixMilli())})
+	c.elapsed.Add(int64(time.Second))
+	c.regions["eu-west"] = attestindex.Region{Name: "eu-west", Boundary: "eu"}
+	c.write("@host", residency.KindRegionSet, map[string]string{"region": "eu-west", "boundary": "eu", "created": "true", "reason": residency.RestoreReason})
+	c.day(11)
+	c.calls("pay", insideEU, 5)
+	for _, flags := range [][]string{nil, {"--from", "2026-06-05"}} {
+		r, _ := c.report(c.fetch(flags...), 11, "--boundary", "eu")
+		if len(r.Gaps) != 1 || r.Gaps[0].Reason != residency.Restored {
+			t.Errorf("%v: gaps %+v", flags, r.Gaps)
+		}
+	}
+}
+
+func TestPeriodInTheFutureFails(t *testing.T) {
+	c := newShop(t)
+	c.verify(c.fetch("--from", "2026-06-21"), "--boundary", "eu").expect(t, 5, "correct --from")
+}
+
 func TestRulesOfAnEarlierPeriod(t *testing.T) {
 	c := newShop(t)
 	c.setException("rates", true)
