@@ -61,7 +61,7 @@ func TestTelemetry(t *testing.T) {
 		if fmt.Sprintf("%x", set.TraceId) != parent {
 			t.Errorf("the span is in trace %x, the caller's is %s", set.TraceId, parent)
 		}
-		if a := otlptest.Attributes(refused.Attributes); a["rpc.response.status_code"] != "NOT_FOUND" {
+		if a := otlptest.Attributes(refused.Attributes); a["rpc.status_code"] != "NOT_FOUND" {
 			t.Errorf("the refused call has %v", a)
 		}
 		// What /metrics shows, and nothing twice.

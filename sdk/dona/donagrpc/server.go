@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -73,6 +74,10 @@ func requireAdmissionStream(server any, stream grpc.ServerStream, _ *grpc.Stream
 }
 
 func admit(ctx context.Context, server *mtls.Server, info *tap.Info) (context.Context, error) {
+	// With ServeHTTP, the application made the handshake, and may not have verified the certificate.
+	if ctx.Value(http.LocalAddrContextKey) != nil {
+		return ctx, errNotAdmitted
+	}
 	method := info.FullMethodName
 	call := mtls.Call{
 		IsHealthCheck: method == grpc_health_v1.Health_Check_FullMethodName || slices.Contains(server.HealthPaths, method),

@@ -145,6 +145,8 @@ func TestEveryHTTPServerSetting(t *testing.T) {
 		"WriteTimeout":                 {WriteTimeout: time.Minute},
 		"IdleTimeout":                  {IdleTimeout: time.Minute},
 		"MaxHeaderBytes":               {MaxHeaderBytes: 4096},
+		"MaxHeaderValueCount":          {MaxHeaderValueCount: 100},
+		"DisableClientPriority":        {DisableClientPriority: true},
 		"TLSNextProto":                 {TLSNextProto: map[string]func(*http.Server, *tls.Conn, http.Handler){}},
 		"ConnState":                    {ConnState: func(net.Conn, http.ConnState) {}},
 		"BaseContext":                  {BaseContext: func(net.Listener) context.Context { return t.Context() }},
