@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/api/authz"
 	"github.com/dodona-project/dodona/host/internal/domain/callers"
 	"github.com/dodona-project/dodona/host/internal/domain/presence"
+	"github.com/dodona-project/dodona/host/internal/state/regions"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/service"
@@ -35,6 +36,7 @@ func (s *ControlPlane) GetStatus(ctx context.Context, req *donav1.GetStatusReque
 // status reads a service at one revision. What did not change is taken from the
 // snapshot of an earlier call.
 func (s *ControlPlane) status(ctx context.Context, name string, before *service.Snapshot) (reply *donav1.StatusReply, built *service.Snapshot, err error) {
+	var crossing string
 	err = s.Store.View(ctx, func(tx store.ReadTx) error {
 		reply = &donav1.StatusReply{}
 		exists, err := s.Plane.Exists(tx, name)
@@ -57,6 +59,9 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 			return err
 		}
 		if err := s.delivered(tx, name, reply); err != nil {
+			return err
+		}
+		if crossing, err = regions.RecentCrossing(tx, name); err != nil {
 			return err
 		}
 		plan, err := s.Plane.Plan(tx, name)
@@ -100,7 +105,10 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 		reply.Policy = s.Redact(reply.Policy)
 	}
 	reply.Watchers, reply.Health.Alarms = s.watchers(name), s.alarmsFor(name)
-	reply.Warnings = append(reply.Warnings, s.Presence.MissingWarnings(name)...)
+	reply.Health.Alarms = append(reply.Health.Alarms, s.Presence.MissingAlarmsOf(name)...)
+	if crossing != "" {
+		reply.Health.Alarms = append(reply.Health.Alarms, crossing)
+	}
 	s.addXDSStatus(reply, built)
 	return reply, built, nil
 }

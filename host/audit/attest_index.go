@@ -24,7 +24,7 @@ func (a *Attester) SignIndex(ctx context.Context, x attestindex.Index, services 
 	if err := q.Check(); err != nil {
 		return nil, nil, err
 	}
-	x.TrustDomain, x.KeyID = a.Log.trustDomain, a.Signer.KeyID()
+	x.TrustDomain, x.KeyID, x.TracksCallers = a.Log.trustDomain, a.Signer.KeyID(), true
 	var existing []string
 	// The time comes first, so that the heads include everything from before it.
 	if err := view(ctx, a.Store, func(tx store.ReadTx) (err error) {

@@ -208,7 +208,7 @@ func TestEarlierDaysAreSummedInOrderAndMatchTheirMinutes(t *testing.T) {
 		}
 		changes := h.totals(audit.HostChain, 0)[0].Changes
 		want := residency.Change{Seq: 1, TimeMS: time.Now().UnixMilli(), Kind: residency.KindRegionSet, Actor: admin,
-			Detail: map[string]string{"region": "eu", "boundary": "eu", "created": "true"}}
+			Fields: map[string]string{"region": "eu", "boundary": "eu", "created": "true"}}
 		if !(residency.Summary{Changes: changes}).Equal(residency.Summary{Changes: []residency.Change{want}}) {
 			t.Errorf("the changes are %+v", changes)
 		}

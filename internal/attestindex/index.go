@@ -23,6 +23,8 @@ type Index struct {
 	KeyID       string   `json:"key_id"`
 	Regions     []Region `json:"regions"`    // at the head of @host
 	Exceptions  []string `json:"exceptions"` // the services that had cross_boundary then
+	// TracksCallers is false for a host that lists no open gaps, so that their absence proves nothing.
+	TracksCallers bool `json:"tracks_callers,omitempty"`
 	// OpenGaps are the gaps that had not ended at IssuedMS, where their spans end. Each is in the log once it has.
 	OpenGaps []residency.Gap `json:"open_gaps,omitempty"`
 	Chains   []Chain         `json:"chains"` // sorted by name

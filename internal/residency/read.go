@@ -21,7 +21,7 @@ type Change struct {
 	TimeMS int64
 	Kind   string
 	Actor  string
-	Detail map[string]string
+	Fields map[string]string
 }
 
 // Read passes the rows of an entry of a service's chain or of @host to rows. Most kinds have none.

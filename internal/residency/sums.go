@@ -122,15 +122,15 @@ func mergeClosest(rows []Gap) []Gap {
 
 // Change implements [Rows].
 func (s *Sums) Change(c Change) {
-	detail := make(map[string]string, len(c.Detail))
-	for key, value := range c.Detail {
+	detail := make(map[string]string, len(c.Fields))
+	for key, value := range c.Fields {
 		if len(value) > maxChangeValue {
 			value = strings.ToValidUTF8(value[:maxChangeValue], "") + "..."
 		}
 		detail[key] = value
 		s.bytes += len(key) + len(value)
 	}
-	c.Detail = detail
+	c.Fields = detail
 	s.changes = append(s.changes, c)
 	s.bytes += entryBytes + len(c.Actor)
 }

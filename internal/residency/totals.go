@@ -72,7 +72,7 @@ func (s Summary) Equal(other Summary) bool {
 
 func (c Change) equal(other Change) bool {
 	sameEntry := c.Seq == other.Seq && c.TimeMS == other.TimeMS && c.Kind == other.Kind
-	return sameEntry && c.Actor == other.Actor && maps.Equal(c.Detail, other.Detail)
+	return sameEntry && c.Actor == other.Actor && maps.Equal(c.Fields, other.Fields)
 }
 
 // A Total is one entry of @totals. The parts of a total are consecutive entries with the same range
@@ -103,7 +103,7 @@ func TotalEntries(r Range, s Summary) (kinds []string, details []map[string]stri
 	}
 	for _, c := range s.Changes {
 		detail := map[string]string{"change_seq": decimal(c.Seq), "change_ms": decimal(c.TimeMS), "change_kind": c.Kind, "change_actor": c.Actor}
-		maps.Copy(detail, c.Detail)
+		maps.Copy(detail, c.Fields)
 		kinds, details = append(kinds, KindTotalChange), append(details, detail)
 		include(Span{c.TimeMS, c.TimeMS})
 	}
@@ -156,7 +156,7 @@ func ReadTotal(e *Entry) (t Total, err error) {
 	case KindTotalChange:
 		c := Change{number("change_seq", ""), int64(number("change_ms", "")), e.Value("change_kind"), e.Value("change_actor"), e.Detail()}
 		for key := range strings.FieldsSeq(TotalKeys + " " + ChangeKeys) {
-			delete(c.Detail, key)
+			delete(c.Fields, key)
 		}
 		t.Changes = []Change{c}
 	default:

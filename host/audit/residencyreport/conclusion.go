@@ -167,7 +167,7 @@ func (c conclusion) unseenCalls() []string {
 	var sentence string
 	switch caller := g.callerText(); {
 	case g.Reason == gapNoRegions:
-		sentence = fmt.Sprintf("No region was defined %s, so no call was restricted or recorded.", c.during(g))
+		sentence = fmt.Sprintf("No region was defined %s, so no call was restricted.", c.during(g))
 	case g.Reason == gapNoBoundary:
 		sentence = fmt.Sprintf("Boundary %s did not exist %s.", g.Boundary, c.during(g))
 	case caller != "":
@@ -225,7 +225,7 @@ func (c conclusion) coverage() (sentences []string) {
 		sentences = append(sentences, "So did the streams that had not ended, which the total may omit.")
 	}
 	if c.exceedsPeriod(c.bounded) {
-		sentences = append(sentences, "The totals include some calls from just outside the period.")
+		sentences = append(sentences, "Calls are summed in intervals, so the totals are those of "+spanText(c.bounded)+" UTC.")
 	}
 	return sentences
 }

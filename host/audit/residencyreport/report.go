@@ -87,6 +87,9 @@ type Chain struct {
 // [attestset.Set.Verify].
 func Build(ctx context.Context, set *attestset.Set, o attestset.Options, boundary string) (*Report, error) {
 	c := NewCollector(set.Index)
+	if !set.Index.TracksCallers {
+		c.Rows(attest.HostChain).Gap(residency.Gap{Reason: residency.EarlierRelease, Risk: residency.MayCross, FromMS: 1, ToMS: set.Index.IssuedMS})
+	}
 	o.Rows = c.Rows
 	chains, err := set.Verify(ctx, o)
 	if err != nil {

@@ -42,21 +42,21 @@ type Change struct {
 
 func changeOf(e residency.Change) Change {
 	c := Change{
-		Seq: e.Seq, TimeMS: e.TimeMS, Kind: e.Kind, Actor: e.Actor, Name: cmp.Or(e.Detail["region"], e.Detail["service"]),
-		Forced: e.Detail["forced"] == "true", granted: e.Detail["granted"] == "true", restored: e.Detail["reason"] == residency.RestoreReason,
+		Seq: e.Seq, TimeMS: e.TimeMS, Kind: e.Kind, Actor: e.Actor, Name: cmp.Or(e.Fields["region"], e.Fields["service"]),
+		Forced: e.Fields["forced"] == "true", granted: e.Fields["granted"] == "true", restored: e.Fields["reason"] == residency.RestoreReason,
 	}
 	if c.Kind == residency.KindForget {
-		c.Text = forgetText(e.Detail)
+		c.Text = forgetText(e.Fields)
 		return c
 	}
 	region := func(prefix string) *attestindex.Region {
-		networks := strings.FieldsFunc(e.Detail[prefix+"networks"], func(r rune) bool { return r == ',' })
-		return &attestindex.Region{Name: c.Name, Boundary: e.Detail[prefix+"boundary"], Networks: networks}
+		networks := strings.FieldsFunc(e.Fields[prefix+"networks"], func(r rune) bool { return r == ',' })
+		return &attestindex.Region{Name: c.Name, Boundary: e.Fields[prefix+"boundary"], Networks: networks}
 	}
 	if c.Kind == residency.KindRegionSet {
 		c.after = region("")
 	}
-	if c.Kind != residency.KindException && e.Detail["created"] != "true" {
+	if c.Kind != residency.KindException && e.Fields["created"] != "true" {
 		c.before = region("previous_")
 	}
 	c.Text = c.describe()

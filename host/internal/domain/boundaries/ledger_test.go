@@ -225,8 +225,8 @@ func TestMissingCallerWithLooserRules(t *testing.T) {
 		if !strings.HasPrefix(alarms, "caller orders in eu-west (shop/gone) is missing") || !strings.Contains(alarms, "dona caller forget") {
 			c.t.Errorf("alarms: %s", alarms)
 		}
-		c.equal(strings.Join(host.MissingWarnings("pay"), "\n"), alarms)
-		c.equal(strings.Join(host.MissingWarnings("other"), "\n"), "")
+		c.equal(strings.Join(host.MissingAlarmsOf("pay"), "\n"), alarms)
+		c.equal(strings.Join(host.MissingAlarmsOf("other"), "\n"), "")
 
 		request := &donav1.ForgetCallersRequest{Region: "eu-west", Reason: "the machine is gone", DryRun: true}
 		_, err := host.Forget(c.t.Context(), "admin", request)
@@ -372,7 +372,8 @@ func TestCallersWithoutAnAccount(t *testing.T) {
 		leaveReports(true)
 		time.Sleep(time.Second)
 		c.expectGaps(`no_reports 10.3.0.5 uncounted x1 0s
-unconfirmed 10.2.0.2 uncounted x5 200s
+unconfirmed 10.2.0.2 uncounted x1 60s
+unconfirmed 10.2.0.2 uncounted x4 140s
 xds 10.1.0.1 uncounted x5 200s`, "disconnected 10.1.0.3 crossing x0 200s\ndisconnected 10.1.0.3 uncounted x1 200s")
 	})
 }

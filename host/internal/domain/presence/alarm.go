@@ -78,8 +78,8 @@ func (t *Tracker) MissingAlarms() []string {
 	return t.looserTexts(func(looserGroup) bool { return true })
 }
 
-// MissingWarnings is [Tracker.MissingAlarms] for the callers that watched a service.
-func (t *Tracker) MissingWarnings(service string) []string {
+// MissingAlarmsOf is [Tracker.MissingAlarms] for the callers that watched a service.
+func (t *Tracker) MissingAlarmsOf(service string) []string {
 	return t.looserTexts(func(g looserGroup) bool { return g.services[service] })
 }
 

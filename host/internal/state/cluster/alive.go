@@ -85,7 +85,13 @@ func (n *Node) renewAlive(tx store.Tx) error {
 		return nil
 	}
 	if last.HasRegions && silent > noHostAfter {
-		if err := n.recordNoHost(tx, silence); err != nil {
+		// Whether a caller's calls may have left is in that caller's own gap.
+		if err := n.recordGap(tx, residency.NoHost, residency.Uncounted, silence); err != nil {
+			return err
+		}
+	}
+	if last.SeenMs == 0 {
+		if err := n.recordEarlierRelease(tx); err != nil {
 			return err
 		}
 	}
@@ -96,15 +102,22 @@ func (n *Node) renewAlive(tx store.Tx) error {
 	return store.Save(tx, aliveKey, next)
 }
 
-func (n *Node) recordNoHost(tx store.Tx, silence residency.Span) error {
+// recordEarlierRelease covers all time so far, unless this release defined the first region. Hosts
+// that kept no track of callers may have recorded nothing while calls left.
+func (n *Node) recordEarlierRelease(tx store.Tx) error {
+	timeline, err := regions.LoadTimeline(tx)
+	if err != nil || !timeline.DefinedAt(1) {
+		return err
+	}
+	return n.recordGap(tx, residency.EarlierRelease, residency.MayCross, residency.Span{FromMS: 1, ToMS: tx.Now().UnixMilli()})
+}
+
+func (n *Node) recordGap(tx store.Tx, reason residency.Reason, risk residency.Risk, span residency.Span) error {
 	pending, err := n.o.Audit.Pending(tx, audit.HostChain, "host:"+n.o.HostID)
 	if err != nil {
 		return corruption.Ignore(err)
 	}
-	// Whether a caller's calls may have left is in that caller's own gap.
-	pending.Counts().ResidencyGap(residency.Gap{
-		Reason: residency.NoHost, Risk: residency.Uncounted, Count: 1, LongestMS: uint64(silence.ToMS - silence.FromMS), Span: silence,
-	})
+	pending.Counts().ResidencyGap(residency.Gap{Reason: reason, Risk: risk, Count: 1, LongestMS: uint64(span.ToMS - span.FromMS), Span: span})
 	return pending.Save(tx)
 }
 

@@ -107,6 +107,17 @@ func (l *losses) expect(want ...string) {
 	}
 }
 
+func TestTimeBeforeAnUpgradeIsAGap(t *testing.T) {
+	withLosses(t, func(l *losses) {
+		l.defineRegion()
+		l.must(l.Update(t.Context(), store.Hard, func(tx store.Tx) error { return tx.Delete(regions.HistoryKey) }))
+		time.Sleep(time.Hour)
+		l.runFor(time.Minute)
+		l.runFor(time.Minute)
+		l.expect("earlier_release crossing from the beginning to 1h0m0s")
+	})
+}
+
 func TestTimeWithoutAHostIsAGap(t *testing.T) {
 	withLosses(t, func(l *losses) {
 		l.runFor(time.Second)

@@ -46,6 +46,13 @@ func RecentCrossings(tx store.ReadTx, limit int) (texts []string, err error) {
 	return texts, nil
 }
 
+// RecentCrossing describes a service's latest crossing until [ForgetCrossings] deletes it, or is empty.
+func RecentCrossing(tx store.ReadTx, service string) (string, error) {
+	var crossing statev1.RecentCrossing
+	err := corruption.LoadOrEmpty(tx, CrossingPrefix+service, &crossing)
+	return crossing.Text, err
+}
+
 // ForgetCrossings deletes up to limit records that are no longer recent.
 func ForgetCrossings(tx store.Tx, limit int) error {
 	expired, err := tx.Scan(crossingIndex, 0, crossingsExpiredMS(tx), limit)

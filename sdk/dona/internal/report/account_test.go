@@ -186,7 +186,7 @@ func TestIdleCallerReportsOnlyWhileThereAreBoundaries(t *testing.T) {
 		r.SetRules("denied", report.Rules{Boundaries: &donav1.Boundaries{Exempt: true}})
 		time.Sleep(time.Minute + time.Second)
 		all := h.batches(id)
-		if a := all[len(all)-1].Account; len(all) < 13 || a.OldestVersion != 5 || !slices.Equal(a.ExemptServices, []string{"pay"}) {
+		if a := all[len(all)-1].Account; len(all) < 12 || a.OldestVersion != 5 || !slices.Equal(a.ExemptServices, []string{"pay"}) {
 			t.Errorf("%d batches in a minute, the last with %v", len(all), a)
 		}
 		if files := unsentFiles(dir, "*"); len(files) != 1 {

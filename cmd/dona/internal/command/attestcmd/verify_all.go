@@ -14,6 +14,7 @@ import (
 	"github.com/dodona-project/dodona/host/audit/attestset"
 	"github.com/dodona-project/dodona/host/audit/residencyreport"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/residency"
 	"github.com/dodona-project/dodona/sdk/attest"
 )
 
@@ -104,8 +105,11 @@ func adviceFor(r *residencyreport.Report) string {
 		if !g.Risk.MayLeave() {
 			continue
 		}
-		if g.Open {
+		if g.Open && g.Reason == residency.Disconnected {
 			return "; for the callers that are still missing, see dona caller list"
+		}
+		if g.Open && g.Reason == residency.NoAccount {
+			return "; upgrade the proxies and SDKs that do not confirm their totals"
 		}
 		endMS = max(endMS, g.ToMS)
 	}
