@@ -291,7 +291,7 @@ func TestReloadHasItsOwnCap(t *testing.T) {
 			donav1.Regions_DeleteRegion_FullMethodName,
 			donav1.Regions_GetAttestationIndex_FullMethodName, // reads every audit chain
 			donav1.Regions_ListRecentFlows_FullMethodName,
-			donav1.Regions_GetResidencyReport_FullMethodName,
+			donav1.ResidencyReports_GetResidencyReport_FullMethodName,
 			donav1.Callers_ListMissingCallers_FullMethodName, // reads every caller
 			donav1.Callers_ForgetCallers_FullMethodName,
 			controlplanev1.PoolTraffic_GetTraffic_FullMethodName, // reads up to 30 MB of totals

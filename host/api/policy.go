@@ -281,12 +281,12 @@ var Policy = map[string]Rule{
 
 	donav1.Previews_CreatePreview_FullMethodName: admin(Deployer),
 
-	donav1.Regions_SetRegion_FullMethodName:           allServices(),
-	donav1.Regions_DeleteRegion_FullMethodName:        allServices(),
-	donav1.Regions_ListRegions_FullMethodName:         admin(Viewer),
-	donav1.Regions_GetAttestationIndex_FullMethodName: allServices(Viewer),
-	donav1.Regions_GetResidencyReport_FullMethodName:  allServices(Viewer), // and at most maxReportDownloads at a time
-	donav1.Regions_ListRecentFlows_FullMethodName:     allServices(Viewer),
+	donav1.Regions_SetRegion_FullMethodName:                   allServices(),
+	donav1.Regions_DeleteRegion_FullMethodName:                allServices(),
+	donav1.Regions_ListRegions_FullMethodName:                 admin(Viewer),
+	donav1.Regions_GetAttestationIndex_FullMethodName:         allServices(Viewer),
+	donav1.ResidencyReports_GetResidencyReport_FullMethodName: allServices(Viewer), // and at most maxReportDownloads at a time
+	donav1.Regions_ListRecentFlows_FullMethodName:             allServices(Viewer),
 
 	donav1.Callers_ListMissingCallers_FullMethodName: allServices(Viewer),
 	donav1.Callers_ForgetCallers_FullMethodName:      allServices(),

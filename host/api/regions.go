@@ -4,7 +4,6 @@ import (
 	"context"
 	"net"
 	"net/netip"
-	"sync/atomic"
 
 	"google.golang.org/grpc/peer"
 
@@ -18,8 +17,7 @@ import (
 // regionsServer serves dona.v1.Regions.
 type regionsServer struct {
 	donav1.UnimplementedRegionsServer
-	c         *ControlPlane
-	downloads atomic.Int32 // calls of GetResidencyReport in progress
+	c *ControlPlane
 }
 
 func (s *regionsServer) editor() boundaries.Editor {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/dodona-project/dodona/host/audit"
@@ -28,7 +29,14 @@ const (
 	reportProgressEvery = 500 * time.Millisecond
 )
 
-func (s *regionsServer) GetResidencyReport(req *donav1.ResidencyReportRequest, stream donav1.Regions_GetResidencyReportServer) error {
+// reportsServer serves dona.v1.ResidencyReports.
+type reportsServer struct {
+	donav1.UnimplementedResidencyReportsServer
+	c         *ControlPlane
+	downloads atomic.Int32 // in progress
+}
+
+func (s *reportsServer) GetResidencyReport(req *donav1.ResidencyReportRequest, stream donav1.ResidencyReports_GetResidencyReportServer) error {
 	if err := (audit.Question{Chain: audit.HostChain, FromUnix: req.FromUnix, ToUnix: req.ToUnix}).Check(); err != nil {
 		return err
 	}
@@ -48,7 +56,7 @@ func (s *regionsServer) GetResidencyReport(req *donav1.ResidencyReportRequest, s
 	asked := attestset.Request{Asked: attestindex.Asked{FromUnix: req.FromUnix, ToUnix: req.ToUnix}}
 	var fetched *attestset.Fetched
 	if err := d.run(donav1.ResidencyReportChunk_STAGE_FETCHING, func(ctx context.Context) (err error) {
-		fetched, err = attestset.Fetch(ctx, ownRecords{s.c, s}, dir.path, asked)
+		fetched, err = attestset.Fetch(ctx, ownRecords{s.c, &regionsServer{c: s.c}}, dir.path, asked)
 		return err
 	}); err != nil {
 		return reportError(err)
@@ -73,7 +81,7 @@ type ownRecords struct {
 }
 
 // writePage verifies a set as dona attest verify does without a checkpoint, so both write the same page.
-func (s *regionsServer) writePage(ctx context.Context, dir, nonce, boundary string) (*residencyreport.Report, error) {
+func (s *reportsServer) writePage(ctx context.Context, dir, nonce, boundary string) (*residencyreport.Report, error) {
 	set, err := attestset.Open(dir)
 	if err != nil {
 		return nil, err
@@ -103,7 +111,7 @@ func reportError(err error) error {
 
 // A reportDownload is one call of GetResidencyReport.
 type reportDownload struct {
-	stream donav1.Regions_GetResidencyReportServer
+	stream donav1.ResidencyReports_GetResidencyReportServer
 	dir    *scratchDir
 }
 

@@ -11,14 +11,14 @@ import (
 )
 
 type reportStream struct {
-	donav1.Regions_GetResidencyReportServer
+	donav1.ResidencyReports_GetResidencyReportServer
 }
 
 func (reportStream) Context() context.Context                { return context.Background() }
 func (reportStream) Send(*donav1.ResidencyReportChunk) error { return nil }
 
 func TestReportDownloadsAreLimited(t *testing.T) {
-	var s regionsServer
+	var s reportsServer
 	s.downloads.Store(maxReportDownloads)
 	err := s.GetResidencyReport(&donav1.ResidencyReportRequest{}, reportStream{})
 	if !refusal.Is(err, refusal.Exhausted) || s.downloads.Load() != maxReportDownloads {

@@ -19,7 +19,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-func downloadReport(ctx context.Context, client donav1.RegionsClient, req *donav1.ResidencyReportRequest) (file []byte, conclusion *donav1.ResidencyConclusion, err error) {
+func downloadReport(ctx context.Context, client donav1.ResidencyReportsClient, req *donav1.ResidencyReportRequest) (file []byte, conclusion *donav1.ResidencyConclusion, err error) {
 	stream, err := client.GetResidencyReport(ctx, req)
 	for err == nil {
 		var chunk *donav1.ResidencyReportChunk
@@ -46,7 +46,7 @@ func TestResidencyReport(t *testing.T) {
 		c.Flow(residency.Flow{Route: routeOf("front eu-west declared eu us-east declared crossing"), Count: 5, Span: thisMoment()}, time.Minute)
 	})
 
-	file, conclusion, err := downloadReport(ctx(t), client, &donav1.ResidencyReportRequest{Boundary: "eu"})
+	file, conclusion, err := downloadReport(ctx(t), donav1.NewResidencyReportsClient(e.conn), &donav1.ResidencyReportRequest{Boundary: "eu"})
 	fatal(t, err)
 	archive, err := zip.NewReader(bytes.NewReader(file), int64(len(file)))
 	fatal(t, err)
@@ -55,9 +55,9 @@ func TestResidencyReport(t *testing.T) {
 	if conclusion.GetVerdict() != "crossed" || !strings.Contains(string(page), conclusion.GetText()) {
 		t.Errorf("the page lacks the conclusion, or it is wrong: %v", conclusion)
 	}
-	_, _, err = downloadReport(ctx(t), client, &donav1.ResidencyReportRequest{Boundary: "mars"})
+	_, _, err = downloadReport(ctx(t), donav1.NewResidencyReportsClient(e.conn), &donav1.ResidencyReportRequest{Boundary: "mars"})
 	refused(t, "an unknown boundary", err, codes.FailedPrecondition, "they show eu")
-	_, _, err = downloadReport(ctx(t), client, &donav1.ResidencyReportRequest{FromUnix: 2, ToUnix: 1})
+	_, _, err = downloadReport(ctx(t), donav1.NewResidencyReportsClient(e.conn), &donav1.ResidencyReportRequest{FromUnix: 2, ToUnix: 1})
 	refused(t, "a reversed period", err, codes.InvalidArgument, "from_unix")
 	if left, err := os.ReadDir(temp); err != nil || len(left) > 0 {
 		t.Errorf("temporary files: %v, %v", left, err)

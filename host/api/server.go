@@ -134,6 +134,7 @@ func NewEdge(o Options) (*Edge, error) {
 	donav1.RegisterVariantsServer(both, &variantsServer{c: o.ControlPlane})
 	donav1.RegisterPreviewsServer(both, &previewsServer{c: o.ControlPlane})
 	donav1.RegisterRegionsServer(both, &regionsServer{c: o.ControlPlane})
+	donav1.RegisterResidencyReportsServer(both, &reportsServer{c: o.ControlPlane})
 	donav1.RegisterCallersServer(both, &callersServer{c: o.ControlPlane})
 	donav1.RegisterSharingServer(both, newSharingServer(o.ControlPlane, o.Revocations))
 	registerXDS(server, o.ControlPlane)

@@ -1948,13 +1948,14 @@ const file_dona_v1_regions_proto_rawDesc = "" +
 	"\rSTAGE_WAITING\x10\x01\x12\x12\n" +
 	"\x0eSTAGE_FETCHING\x10\x02\x12\x13\n" +
 	"\x0fSTAGE_VERIFYING\x10\x03\x12\x11\n" +
-	"\rSTAGE_SENDING\x10\x042\xd8\x03\n" +
+	"\rSTAGE_SENDING\x10\x042\x80\x03\n" +
 	"\aRegions\x12=\n" +
 	"\tSetRegion\x12\x19.dona.v1.SetRegionRequest\x1a\x15.dona.v1.RegionChange\x12C\n" +
 	"\fDeleteRegion\x12\x1c.dona.v1.DeleteRegionRequest\x1a\x15.dona.v1.RegionChange\x12E\n" +
 	"\vListRegions\x12\x1b.dona.v1.ListRegionsRequest\x1a\x19.dona.v1.ListRegionsReply\x12W\n" +
 	"\x13GetAttestationIndex\x12 .dona.v1.AttestationIndexRequest\x1a\x1e.dona.v1.AttestationIndexReply\x12Q\n" +
-	"\x0fListRecentFlows\x12\x1f.dona.v1.ListRecentFlowsRequest\x1a\x1d.dona.v1.ListRecentFlowsReply\x12V\n" +
+	"\x0fListRecentFlows\x12\x1f.dona.v1.ListRecentFlowsRequest\x1a\x1d.dona.v1.ListRecentFlowsReply2j\n" +
+	"\x10ResidencyReports\x12V\n" +
 	"\x12GetResidencyReport\x12\x1f.dona.v1.ResidencyReportRequest\x1a\x1d.dona.v1.ResidencyReportChunk0\x01B\x8f\x01\n" +
 	"\vcom.dona.v1B\fRegionsProtoP\x01Z5github.com/dodona-project/dodona/proto/dona/v1;donav1\xa2\x02\x03DXX\xaa\x02\aDona.V1\xca\x02\aDona\\V1\xe2\x02\x13Dona\\V1\\GPBMetadata\xea\x02\bDona::V1b\x06proto3"
 
@@ -2025,13 +2026,13 @@ var file_dona_v1_regions_proto_depIdxs = []int32{
 	8,  // 22: dona.v1.Regions.ListRegions:input_type -> dona.v1.ListRegionsRequest
 	10, // 23: dona.v1.Regions.GetAttestationIndex:input_type -> dona.v1.AttestationIndexRequest
 	12, // 24: dona.v1.Regions.ListRecentFlows:input_type -> dona.v1.ListRecentFlowsRequest
-	19, // 25: dona.v1.Regions.GetResidencyReport:input_type -> dona.v1.ResidencyReportRequest
+	19, // 25: dona.v1.ResidencyReports.GetResidencyReport:input_type -> dona.v1.ResidencyReportRequest
 	4,  // 26: dona.v1.Regions.SetRegion:output_type -> dona.v1.RegionChange
 	4,  // 27: dona.v1.Regions.DeleteRegion:output_type -> dona.v1.RegionChange
 	9,  // 28: dona.v1.Regions.ListRegions:output_type -> dona.v1.ListRegionsReply
 	11, // 29: dona.v1.Regions.GetAttestationIndex:output_type -> dona.v1.AttestationIndexReply
 	13, // 30: dona.v1.Regions.ListRecentFlows:output_type -> dona.v1.ListRecentFlowsReply
-	20, // 31: dona.v1.Regions.GetResidencyReport:output_type -> dona.v1.ResidencyReportChunk
+	20, // 31: dona.v1.ResidencyReports.GetResidencyReport:output_type -> dona.v1.ResidencyReportChunk
 	26, // [26:32] is the sub-list for method output_type
 	20, // [20:26] is the sub-list for method input_type
 	20, // [20:20] is the sub-list for extension type_name
@@ -2054,7 +2055,7 @@ func file_dona_v1_regions_proto_init() {
 			NumEnums:      1,
 			NumMessages:   22,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_dona_v1_regions_proto_goTypes,
 		DependencyIndexes: file_dona_v1_regions_proto_depIdxs,

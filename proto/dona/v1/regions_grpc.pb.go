@@ -24,7 +24,6 @@ const (
 	Regions_ListRegions_FullMethodName         = "/dona.v1.Regions/ListRegions"
 	Regions_GetAttestationIndex_FullMethodName = "/dona.v1.Regions/GetAttestationIndex"
 	Regions_ListRecentFlows_FullMethodName     = "/dona.v1.Regions/ListRecentFlows"
-	Regions_GetResidencyReport_FullMethodName  = "/dona.v1.Regions/GetResidencyReport"
 )
 
 // RegionsClient is the client API for Regions service.
@@ -88,19 +87,6 @@ type RegionsClient interface {
 	//
 	// Audit: none.
 	ListRecentFlows(ctx context.Context, in *ListRecentFlowsRequest, opts ...grpc.CallOption) (*ListRecentFlowsReply, error)
-	// Sends a ZIP file with the directory that `dona attest fetch --all` writes, and with the auditor's
-	// page as `report.html`. The file is complete only if the last message has a conclusion.
-	//
-	// Errors:
-	// - INVALID_ARGUMENT: the time range is invalid, as for GetAttestation; the boundary's name is invalid.
-	// - FAILED_PRECONDITION: the boundary did not exist in the period; the records do not verify; they
-	//   exceed 1 GiB, or a quarter of the free space in the host's data directory.
-	// - RESOURCE_EXHAUSTED: this host is already sending two reports, or cannot write their files.
-	//
-	// Durability: durable.
-	//
-	// Audit: pending counts are appended first, and then totals in `@totals`.
-	GetResidencyReport(ctx context.Context, in *ResidencyReportRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ResidencyReportChunk], error)
 }
 
 type regionsClient struct {
@@ -160,25 +146,6 @@ func (c *regionsClient) ListRecentFlows(ctx context.Context, in *ListRecentFlows
 	}
 	return out, nil
 }
-
-func (c *regionsClient) GetResidencyReport(ctx context.Context, in *ResidencyReportRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ResidencyReportChunk], error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Regions_ServiceDesc.Streams[0], Regions_GetResidencyReport_FullMethodName, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	x := &grpc.GenericClientStream[ResidencyReportRequest, ResidencyReportChunk]{ClientStream: stream}
-	if err := x.ClientStream.SendMsg(in); err != nil {
-		return nil, err
-	}
-	if err := x.ClientStream.CloseSend(); err != nil {
-		return nil, err
-	}
-	return x, nil
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Regions_GetResidencyReportClient = grpc.ServerStreamingClient[ResidencyReportChunk]
 
 // RegionsServer is the server API for Regions service.
 // All implementations must embed UnimplementedRegionsServer
@@ -241,19 +208,6 @@ type RegionsServer interface {
 	//
 	// Audit: none.
 	ListRecentFlows(context.Context, *ListRecentFlowsRequest) (*ListRecentFlowsReply, error)
-	// Sends a ZIP file with the directory that `dona attest fetch --all` writes, and with the auditor's
-	// page as `report.html`. The file is complete only if the last message has a conclusion.
-	//
-	// Errors:
-	// - INVALID_ARGUMENT: the time range is invalid, as for GetAttestation; the boundary's name is invalid.
-	// - FAILED_PRECONDITION: the boundary did not exist in the period; the records do not verify; they
-	//   exceed 1 GiB, or a quarter of the free space in the host's data directory.
-	// - RESOURCE_EXHAUSTED: this host is already sending two reports, or cannot write their files.
-	//
-	// Durability: durable.
-	//
-	// Audit: pending counts are appended first, and then totals in `@totals`.
-	GetResidencyReport(*ResidencyReportRequest, grpc.ServerStreamingServer[ResidencyReportChunk]) error
 	mustEmbedUnimplementedRegionsServer()
 }
 
@@ -278,9 +232,6 @@ func (UnimplementedRegionsServer) GetAttestationIndex(context.Context, *Attestat
 }
 func (UnimplementedRegionsServer) ListRecentFlows(context.Context, *ListRecentFlowsRequest) (*ListRecentFlowsReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListRecentFlows not implemented")
-}
-func (UnimplementedRegionsServer) GetResidencyReport(*ResidencyReportRequest, grpc.ServerStreamingServer[ResidencyReportChunk]) error {
-	return status.Error(codes.Unimplemented, "method GetResidencyReport not implemented")
 }
 func (UnimplementedRegionsServer) mustEmbedUnimplementedRegionsServer() {}
 func (UnimplementedRegionsServer) testEmbeddedByValue()                 {}
@@ -393,17 +344,6 @@ func _Regions_ListRecentFlows_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Regions_GetResidencyReport_Handler(srv interface{}, stream grpc.ServerStream) error {
-	m := new(ResidencyReportRequest)
-	if err := stream.RecvMsg(m); err != nil {
-		return err
-	}
-	return srv.(RegionsServer).GetResidencyReport(m, &grpc.GenericServerStream[ResidencyReportRequest, ResidencyReportChunk]{ServerStream: stream})
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Regions_GetResidencyReportServer = grpc.ServerStreamingServer[ResidencyReportChunk]
-
 // Regions_ServiceDesc is the grpc.ServiceDesc for Regions service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -432,10 +372,137 @@ var Regions_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Regions_ListRecentFlows_Handler,
 		},
 	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "dona/v1/regions.proto",
+}
+
+const (
+	ResidencyReports_GetResidencyReport_FullMethodName = "/dona.v1.ResidencyReports/GetResidencyReport"
+)
+
+// ResidencyReportsClient is the client API for ResidencyReports service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Makes the auditor's page on the host.
+type ResidencyReportsClient interface {
+	// Sends a ZIP file with the directory that `dona attest fetch --all` writes, and with the auditor's
+	// page as `report.html`. The file is complete only if the last message has a conclusion.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: the time range is invalid, as for GetAttestation; the boundary's name is invalid.
+	// - FAILED_PRECONDITION: the boundary did not exist in the period; the records do not verify; they
+	//   exceed 1 GiB, or a quarter of the free space in the host's data directory.
+	// - RESOURCE_EXHAUSTED: this host is already sending two reports, or cannot write their files.
+	//
+	// Durability: durable.
+	//
+	// Audit: pending counts are appended first, and then totals in `@totals`.
+	GetResidencyReport(ctx context.Context, in *ResidencyReportRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ResidencyReportChunk], error)
+}
+
+type residencyReportsClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewResidencyReportsClient(cc grpc.ClientConnInterface) ResidencyReportsClient {
+	return &residencyReportsClient{cc}
+}
+
+func (c *residencyReportsClient) GetResidencyReport(ctx context.Context, in *ResidencyReportRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ResidencyReportChunk], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &ResidencyReports_ServiceDesc.Streams[0], ResidencyReports_GetResidencyReport_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ResidencyReportRequest, ResidencyReportChunk]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type ResidencyReports_GetResidencyReportClient = grpc.ServerStreamingClient[ResidencyReportChunk]
+
+// ResidencyReportsServer is the server API for ResidencyReports service.
+// All implementations must embed UnimplementedResidencyReportsServer
+// for forward compatibility.
+//
+// Makes the auditor's page on the host.
+type ResidencyReportsServer interface {
+	// Sends a ZIP file with the directory that `dona attest fetch --all` writes, and with the auditor's
+	// page as `report.html`. The file is complete only if the last message has a conclusion.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: the time range is invalid, as for GetAttestation; the boundary's name is invalid.
+	// - FAILED_PRECONDITION: the boundary did not exist in the period; the records do not verify; they
+	//   exceed 1 GiB, or a quarter of the free space in the host's data directory.
+	// - RESOURCE_EXHAUSTED: this host is already sending two reports, or cannot write their files.
+	//
+	// Durability: durable.
+	//
+	// Audit: pending counts are appended first, and then totals in `@totals`.
+	GetResidencyReport(*ResidencyReportRequest, grpc.ServerStreamingServer[ResidencyReportChunk]) error
+	mustEmbedUnimplementedResidencyReportsServer()
+}
+
+// UnimplementedResidencyReportsServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedResidencyReportsServer struct{}
+
+func (UnimplementedResidencyReportsServer) GetResidencyReport(*ResidencyReportRequest, grpc.ServerStreamingServer[ResidencyReportChunk]) error {
+	return status.Error(codes.Unimplemented, "method GetResidencyReport not implemented")
+}
+func (UnimplementedResidencyReportsServer) mustEmbedUnimplementedResidencyReportsServer() {}
+func (UnimplementedResidencyReportsServer) testEmbeddedByValue()                          {}
+
+// UnsafeResidencyReportsServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to ResidencyReportsServer will
+// result in compilation errors.
+type UnsafeResidencyReportsServer interface {
+	mustEmbedUnimplementedResidencyReportsServer()
+}
+
+func RegisterResidencyReportsServer(s grpc.ServiceRegistrar, srv ResidencyReportsServer) {
+	// If the following call panics, it indicates UnimplementedResidencyReportsServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&ResidencyReports_ServiceDesc, srv)
+}
+
+func _ResidencyReports_GetResidencyReport_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ResidencyReportRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(ResidencyReportsServer).GetResidencyReport(m, &grpc.GenericServerStream[ResidencyReportRequest, ResidencyReportChunk]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type ResidencyReports_GetResidencyReportServer = grpc.ServerStreamingServer[ResidencyReportChunk]
+
+// ResidencyReports_ServiceDesc is the grpc.ServiceDesc for ResidencyReports service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var ResidencyReports_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "dona.v1.ResidencyReports",
+	HandlerType: (*ResidencyReportsServer)(nil),
+	Methods:     []grpc.MethodDesc{},
 	Streams: []grpc.StreamDesc{
 		{
 			StreamName:    "GetResidencyReport",
-			Handler:       _Regions_GetResidencyReport_Handler,
+			Handler:       _ResidencyReports_GetResidencyReport_Handler,
 			ServerStreams: true,
 		},
 	},
