@@ -70,6 +70,7 @@ func TestAttestationIndex(t *testing.T) {
 			t.Errorf("%s does not end the exception of a deleted service: %s", residency.KindException, signed.ReportJson)
 		}
 	}
+	want.TracksCallers = true
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("index %+v\nwant  %+v", got, want)
 	}

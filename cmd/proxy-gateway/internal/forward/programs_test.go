@@ -83,6 +83,7 @@ const ask = (how, body) => new Promise((done, fail) => {
 		const socket = await new Promise((done, fail) => http.request({host, port, method: "CONNECT", path: "shop.example:443"})
 			.on("connect", (r, s) => r.statusCode == 200 ? done(s) : fail(r.statusCode)).on("error", fail).end());
 		const secure = tls.connect({socket, rejectUnauthorized: false});
+		await require("events").once(secure, "secureConnect"); // or Node takes a fast handshake for stray data
 		await ask({createConnection: () => secure, path: "/"}, body);
 		secure.destroy();
 	}

@@ -38,7 +38,7 @@ func ListMissingPods(tx store.ReadTx) (pods []*donav1.MissingPod, err error) {
 
 // EndPods ends the callers that have lost contact and ran in deleted pods, and returns their number.
 func (t *Tracker) EndPods(ctx context.Context, pods []*donav1.DeletedPod) (ended uint32, err error) {
-	if err := checkPods(pods); err != nil {
+	if err := checkPods(pods); err != nil || len(pods) == 0 {
 		return 0, err
 	}
 	var matching []*caller

@@ -110,7 +110,7 @@ func (l *losses) expect(want ...string) {
 func TestTimeBeforeAnUpgradeIsAGap(t *testing.T) {
 	withLosses(t, func(l *losses) {
 		l.defineRegion()
-		l.must(l.Update(t.Context(), store.Hard, func(tx store.Tx) error { return tx.Delete(regions.HistoryKey) }))
+		l.must(l.Update(l.t.Context(), store.Hard, func(tx store.Tx) error { return tx.Delete(regions.HistoryKey) }))
 		time.Sleep(time.Hour)
 		l.runFor(time.Minute)
 		l.runFor(time.Minute)

@@ -151,7 +151,7 @@ func TestSetUsage(t *testing.T) {
 	c.verify(dir+"/chains/pay", "--html", c.path("x.html")).expect(t, 2, "has only one chain; fetch them with dona attest fetch --all")
 	c.verify(dir+"/chains/pay", "--boundary", "eu").expect(t, 2, "--boundary requires the records of every service")
 	c.verify(dir, "--boundary", "").expect(t, 2, "--boundary is empty")
-	c.verify(dir, "--boundary", "EU").expect(t, 5, `no boundary "EU" in this period; they show eu`)
+	c.verify(dir, "--boundary", "EU").expect(t, 5, `no boundary "EU" in this period (1 Jun 2026 00:00:00 to 20 Jun 2026 00:00:00 UTC); they show eu`)
 	c.verify(dir, "--nonce", "other").expect(t, 5, "the index belongs to a different request")
 	c.verify(dir, "--html", c.path("nowhere", "x.html")).expect(t, 1, "verified, but cannot write the page")
 	c.verify(c.path("nowhere"), "--html", c.path("x.html")).expect(t, 3, "cannot read DIR")

@@ -3,6 +3,7 @@
 const fs = require("fs");
 const http = require("http");
 const https = require("https");
+const tls = require("tls");
 
 const proxy = new URL(process.argv[2]);
 const url = new URL(process.argv[3]);
@@ -23,7 +24,10 @@ if (url.protocol === "http:") {
     .request({ ...viaProxy, method: "CONNECT", path: `${url.hostname}:443` })
     .on("connect", (response, socket) => {
       requireOK(response);
-      https.get(url, { socket, ca: fs.readFileSync(process.argv[4]), agent: false }, print);
+      // If the request starts before the handshake ends, Node takes a fast server's reply for stray data.
+      const secure = tls.connect({ socket, servername: url.hostname, ca: fs.readFileSync(process.argv[4]) }, () => {
+        https.get(url, { createConnection: () => secure }, print);
+      });
     })
     .end();
 }
