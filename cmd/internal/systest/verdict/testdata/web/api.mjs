@@ -1,17 +1,18 @@
 // A GraphQL server. With the argument "denied", the query for orders fails.
 import { createServer } from "node:http";
-import { createGraphQLError, createSchema, createYoga } from "graphql-yoga";
+import { GraphQLError } from "graphql";
+import { createSchema, createYoga } from "graphql-yoga";
 
 const schema = createSchema({
   typeDefs: "type Query { orders: [String], order(id: Int!): String }",
   resolvers: {
     Query: {
       orders() {
-        if (process.argv[2] === "denied") throw createGraphQLError("permission denied for table orders");
+        if (process.argv[2] === "denied") throw new GraphQLError("permission denied for table orders");
         return ["tea", "cups"];
       },
       order(_, { id }) {
-        throw createGraphQLError(`no order ${id}`);
+        throw new GraphQLError(`no order ${id}`);
       },
     },
   },
