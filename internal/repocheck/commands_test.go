@@ -109,7 +109,7 @@ func commandOf(words []string) (command, flags []string) {
 		}
 	}
 	// Trailing words may be arguments, such as the name of a service.
-	groups := map[string]int{"artifact": 2, "attest": 2, "completion": 2, "deploy": 2, "flag": 2, "help": 0, "ingress": 2, "operator": 1, "plugin": 2, "policy": 2,
+	groups := map[string]int{"artifact": 2, "attest": 2, "caller": 2, "completion": 2, "deploy": 2, "flag": 2, "help": 0, "ingress": 2, "operator": 1, "plugin": 2, "policy": 2,
 		"pool": 2, "region": 2, "release": 2, "rollout": 2, "segment": 2, "share": 2, "store": 2, "svid": 2, "token": 2, "xds": 2}
 	if len(command) > 0 {
 		n := 1
