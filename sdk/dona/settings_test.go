@@ -96,10 +96,10 @@ func TestEveryHTTPTransportSetting(t *testing.T) {
 	}{
 		"Proxy":       {&http.Transport{Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: us.address()})}, "Proxy"},
 		"DialContext": {&http.Transport{DialContext: toUSContext}, "DialContext"},
-		"Dial":        {&http.Transport{Dial: toUS}, "dialer"},
+		"Dial":        {&http.Transport{Dial: toUS}, "dialer"}, //nolint:staticcheck // applications can still set it
 
 		"DialTLSContext":      {base: &http.Transport{DialTLSContext: toUSContext}},
-		"DialTLS":             {base: &http.Transport{DialTLS: toUS}},
+		"DialTLS":             {base: &http.Transport{DialTLS: toUS}}, //nolint:staticcheck // applications can still set it
 		"TLSClientConfig":     {base: &http.Transport{TLSClientConfig: &tls.Config{ServerName: "other"}}},
 		"TLSHandshakeTimeout": {base: &http.Transport{TLSHandshakeTimeout: time.Minute}},
 		"TLSNextProto":        {base: &http.Transport{TLSNextProto: map[string]func(string, *tls.Conn) http.RoundTripper{}}},

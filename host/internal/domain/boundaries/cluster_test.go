@@ -291,20 +291,3 @@ func (c *cluster) flows() string {
 	}
 	return strings.Join(lines, "\n")
 }
-
-// gaps sums a chain's gaps, and gives their durations in whole tens of seconds.
-func (c *cluster) gaps(chain string) string {
-	c.t.Helper()
-	longest := map[string]uint64{}
-	for _, detail := range c.entries(chain, residency.KindGap) {
-		c.must(residency.EachGap(func(key string) string { return detail[key] }, func(g residency.Gap) {
-			key := strings.Join(g.Values(), " ")
-			longest[key] = max(longest[key], g.LongestMS)
-		}))
-	}
-	var lines []string
-	for _, key := range slices.Sorted(maps.Keys(longest)) {
-		lines = append(lines, fmt.Sprintf("%s %ds", key, longest[key]/10_000*10))
-	}
-	return strings.Join(lines, "\n")
-}
