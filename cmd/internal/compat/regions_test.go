@@ -54,6 +54,11 @@ func (d *deployment) continueRegions() {
 	systest.UntilWithin(d.t, patience, "the saved endpoints of pay to expire", func() bool {
 		return len(query(d, &donav1.StatusReply{}, "status pay").GetConfig().GetEndpoints()) == 0
 	})
+	// The callers that were connected when the data was saved have been stopped since. The changelog says to forget them.
+	systest.UntilWithin(d.t, patience, "the saved callers to be missing", func() bool {
+		return len(query(d, &donav1.ListMissingCallersReply{}, "caller list").GetCallers()) > 0
+	})
+	d.dona("caller forget --all")
 	r := newRegional(d)
 	r.serve(current, "v1")
 	d.awaitEndpoints("pay", 2)
@@ -66,15 +71,15 @@ func (r *regional) checkCalls(proxy version) {
 	r.awaitLogged(2 * callsPerRound)
 	r.expectRound(r.startCaller(proxyOf(proxy), inside, "new-cache"), "v1-"+inside)
 	r.awaitLogged(3 * callsPerRound)
-	r.dona("attest fetch --all --full --out later-chains")
+	r.dona("attest fetch --all --evidence --out later-chains") // every entry, with either release's CLI
 	r.verifySet("later-chains", 3*callsPerRound)
 }
 
 // verifySet has the current CLI verify an attestation set, in which n calls have stayed inside the boundary.
 func (r *regional) verifySet(dir string, n int) {
 	r.t.Helper()
-	if page := r.verifyBoundary(dir, "host/data/attestation.pem"); page.Totals.Recorded != n {
-		r.t.Errorf("%s has %d calls, want %d: %s", dir, page.Totals.Recorded, n, page.Conclusion)
+	if page := r.verifyBoundary(dir, "host/data/attestation.pem"); page.Totals.Bounded != n {
+		r.t.Errorf("%s has %d calls, want %d: %s", dir, page.Totals.Bounded, n, page.Conclusion)
 	}
 	r.verifyWithOpenSSL(dir + "/chains/pay")
 }
@@ -82,7 +87,7 @@ func (r *regional) verifySet(dir string, n int) {
 // boundaryPage is the output of dona attest verify for a set.
 type boundaryPage struct {
 	Conclusion string
-	Totals     struct{ Recorded, Crossing, Exception, Transition int }
+	Totals     struct{ Recorded, Bounded, Crossing, Exception, Transition int }
 	Gaps       []struct {
 		residency.Gap
 		Open bool
