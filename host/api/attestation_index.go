@@ -19,6 +19,7 @@ func (s *regionsServer) GetAttestationIndex(ctx context.Context, req *donav1.Att
 	}
 	asked := attestindex.Index{Nonce: req.Nonce, Asked: attestindex.Asked{FromUnix: req.FromUnix, ToUnix: req.ToUnix}}
 	attester := *s.c.Attester
+	attester.OmitTotals = !req.WithTotals
 	attester.OpenGaps = func(ctx context.Context, issuedMS int64) ([]residency.Gap, error) {
 		endMS := issuedMS
 		if req.ToUnix != 0 && req.ToUnix < issuedMS/1000 {

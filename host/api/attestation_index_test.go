@@ -45,7 +45,7 @@ func TestAttestationIndex(t *testing.T) {
 	countPending(e, "rates", "host:stopped", func(c *audit.Counts) { c.Gap(audit.GapClient, 1) })
 
 	to := time.Now().Add(time.Hour).Unix()
-	reply, err := client.GetAttestationIndex(ctx(t), &donav1.AttestationIndexRequest{FromUnix: 1, ToUnix: to, Nonce: "n-1"})
+	reply, err := client.GetAttestationIndex(ctx(t), &donav1.AttestationIndexRequest{FromUnix: 1, ToUnix: to, Nonce: "n-1", WithTotals: true})
 	fatal(t, err)
 	key, err := attest.ParseKey(reply.SignerPublicKeyPem)
 	fatal(t, err)

@@ -68,6 +68,8 @@ type Attester struct {
 	Signer  *Signer
 	Archive *Retention // nil leaves out archived entries, and adds no totals
 
+	OmitTotals bool // an index relies on no totals
+
 	// OpenGaps, if set, lists the gaps that had not ended at an index's time. It runs before the
 	// pending counts are chained, and may wait for callers to report.
 	OpenGaps func(ctx context.Context, issuedMS int64) ([]residency.Gap, error)

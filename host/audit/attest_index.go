@@ -91,7 +91,7 @@ func (a *Attester) SignIndex(ctx context.Context, x attestindex.Index, services 
 
 // sumToHeads sums as much as it can in a short time. A client fetches the rest as minutes.
 func (a *Attester) sumToHeads(ctx context.Context) {
-	if a.Archive == nil {
+	if a.Archive == nil || a.OmitTotals {
 		return
 	}
 	budget := sumTime
@@ -116,7 +116,8 @@ func (a *Attester) indexTotals(ctx context.Context, x *attestindex.Index, needed
 		return err
 	}
 	isIntact, _ := a.Log.admit(TotalsChain, residency.KindTotalFlows)
-	if err == nil && isIntact && totals.Seq >= max(neededSeq, 1) {
+	isUsable := err == nil && isIntact && totals.Seq >= max(neededSeq, 1)
+	if isUsable && !a.OmitTotals {
 		x.Totals = &totals
 	}
 	for i := range x.Chains {

@@ -78,7 +78,7 @@ func (f *fetcher) fetchIndex(ctx context.Context) error {
 	if f.request.Full {
 		nonce = fullPrefix + nonce
 	}
-	reply, err := f.source.GetAttestationIndex(ctx, &donav1.AttestationIndexRequest{FromUnix: asked.FromUnix, ToUnix: asked.ToUnix, Nonce: nonce})
+	reply, err := f.source.GetAttestationIndex(ctx, &donav1.AttestationIndexRequest{FromUnix: asked.FromUnix, ToUnix: asked.ToUnix, Nonce: nonce, WithTotals: true})
 	if err != nil {
 		return err
 	}

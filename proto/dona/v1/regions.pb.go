@@ -712,7 +712,8 @@ type AttestationIndexRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	FromUnix      int64                  `protobuf:"varint,1,opt,name=from_unix,json=fromUnix,proto3" json:"from_unix,omitempty"` // the period that the reports will cover, as in AttestationRequest
 	ToUnix        int64                  `protobuf:"varint,2,opt,name=to_unix,json=toUnix,proto3" json:"to_unix,omitempty"`
-	Nonce         string                 `protobuf:"bytes,3,opt,name=nonce,proto3" json:"nonce,omitempty"` // echoed in the index
+	Nonce         string                 `protobuf:"bytes,3,opt,name=nonce,proto3" json:"nonce,omitempty"`                              // echoed in the index
+	WithTotals    bool                   `protobuf:"varint,4,opt,name=with_totals,json=withTotals,proto3" json:"with_totals,omitempty"` // the client will fetch `@totals`; otherwise the index requires the entries of every chain
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -766,6 +767,13 @@ func (x *AttestationIndexRequest) GetNonce() string {
 		return x.Nonce
 	}
 	return ""
+}
+
+func (x *AttestationIndexRequest) GetWithTotals() bool {
+	if x != nil {
+		return x.WithTotals
+	}
+	return false
 }
 
 type AttestationIndexReply struct {
@@ -1842,11 +1850,13 @@ const file_dona_v1_regions_proto_rawDesc = "" +
 	"\x12ListRegionsRequest\"u\n" +
 	"\x10ListRegionsReply\x12)\n" +
 	"\aregions\x18\x01 \x03(\v2\x0f.dona.v1.RegionR\aregions\x126\n" +
-	"\x17cross_boundary_services\x18\x02 \x03(\tR\x15crossBoundaryServices\"e\n" +
+	"\x17cross_boundary_services\x18\x02 \x03(\tR\x15crossBoundaryServices\"\x86\x01\n" +
 	"\x17AttestationIndexRequest\x12\x1b\n" +
 	"\tfrom_unix\x18\x01 \x01(\x03R\bfromUnix\x12\x17\n" +
 	"\ato_unix\x18\x02 \x01(\x03R\x06toUnix\x12\x14\n" +
-	"\x05nonce\x18\x03 \x01(\tR\x05nonce\"\x87\x01\n" +
+	"\x05nonce\x18\x03 \x01(\tR\x05nonce\x12\x1f\n" +
+	"\vwith_totals\x18\x04 \x01(\bR\n" +
+	"withTotals\"\x87\x01\n" +
 	"\x15AttestationIndexReply\x12\x1d\n" +
 	"\n" +
 	"index_json\x18\x01 \x01(\fR\tindexJson\x12\x1c\n" +
