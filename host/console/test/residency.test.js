@@ -145,7 +145,7 @@ step("does not cover the time before the first region", async () => {
   await setRegion("eu-west", "", "127.0.0.0/8");
   await shows("No region was defined", "Gaps");
   await sees("Cannot tell", card("Conclusion"));
-  await sees("Nothing is known about the calls of this time", card("Gaps"));
+  await sees("only while a region is defined", card("Gaps"));
 });
 
 step("begins with the boundary, and keeps its verdict while a caller runs", async () => {
