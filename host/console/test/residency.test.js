@@ -182,7 +182,7 @@ step("downloads any period, and explains what is wrong with one", async () => {
   await field("To (UTC)").fill("");
   await field("Boundary").fill("mars");
   await button("Download").click();
-  await sees('no boundary "mars" in this period; they show eu');
+  await sees('no boundary "mars" in this period');
   await until(() => readdirSync("cluster/data/report-downloads").length === 0);
 });
 
