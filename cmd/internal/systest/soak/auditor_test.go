@@ -53,7 +53,7 @@ func (a *auditor) periodStarts() []int64 {
 func (a *auditor) fetch(from, to int64) (page, error) {
 	d := a.d
 	dir := fmt.Sprint("page-", a.fetches.Add(1))
-	defer os.RemoveAll(d.Path(dir))
+	defer func() { _ = os.RemoveAll(d.Path(dir)) }()
 	command := "attest fetch --all --out " + dir
 	if from != 0 {
 		command += fmt.Sprint(" --from ", from)
