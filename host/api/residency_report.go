@@ -125,7 +125,7 @@ func (d *reportDownload) run(stage donav1.ResidencyReportChunk_Stage, work func(
 	for tick := time.Tick(reportProgressEvery); ; {
 		if err := d.sendProgress(stage); err != nil {
 			cancel()
-			_ = <-done // it must not write after the directory is removed
+			<-done //nolint:errcheck // it must not write after the directory is removed
 			return err
 		}
 		select {

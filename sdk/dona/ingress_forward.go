@@ -184,7 +184,7 @@ func (x *forwarding) readBody(w http.ResponseWriter, p []byte, stream bool) (int
 		timer := time.AfterFunc(flushDelay, func() { flushed <- http.NewResponseController(w).Flush() })
 		defer func() {
 			if !timer.Stop() {
-				_ = <-flushed
+				<-flushed //nolint:errcheck // the next write fails too
 			}
 		}()
 	}

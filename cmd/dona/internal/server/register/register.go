@@ -321,7 +321,7 @@ func (s *supervisor) drain(ctx context.Context) {
 		s.Log.Warn("command exited before the drain finished; send stop signals to dona only")
 	}
 	cancel()
-	_ = <-done
+	<-done //nolint:errcheck // it was cancelled
 }
 
 func (s *supervisor) deregister(ctx context.Context, registrations ...*dona.Registration) {
