@@ -15,7 +15,7 @@ import (
 func TestStoppedPodsEndTheirCallers(t *testing.T) {
 	r := install(t, false)
 	r.startController()
-	r.operate("policy set checkout --last-resort")
+	r.operate("policy set checkout --last-resort=false")
 	r.operate("region set eu --boundary eu")
 	deleted, kept := r.killProxy(), r.killProxy()
 	r.awaitMissing(deleted, kept)
