@@ -74,7 +74,7 @@ func (s *reportsServer) GetResidencyReport(req *donav1.ResidencyReportRequest, s
 	return stream.Send(&donav1.ResidencyReportChunk{Conclusion: conclusionMessage(report)})
 }
 
-// ownRecords lets the host fetch from itself. Whoever may read the index may read every chain.
+// ownRecords lets the host fetch from itself. A role that may read the index may read every chain.
 type ownRecords struct {
 	*ControlPlane
 	*regionsServer

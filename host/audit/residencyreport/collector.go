@@ -71,7 +71,7 @@ func (c *Collector) unavailable(chain string, firstMS int64, expired bool) {
 	c.chain(chain).gaps[gap] = &gap
 }
 
-// maxLead is how far the clock of whoever chose the period may be ahead.
+// maxLead is how far the client's clock may be ahead of the store's.
 const maxLead = 5 * time.Second
 
 // Report concludes. boundary, unless it is empty, limits the conclusion to that boundary, and must

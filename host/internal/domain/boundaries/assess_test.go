@@ -93,7 +93,9 @@ func TestRiskOfUnseenCalls(t *testing.T) {
 				time.Sleep(time.Minute)
 				test.after(c, &u)
 				c.view(func(tx store.ReadTx) error {
-					risk, boundary, err := regions.Assess(tx, u)
+					timeline, err := regions.LoadTimeline(tx)
+					c.must(err)
+					risk, boundary, err := timeline.Assess(u)
 					c.equal(string(risk)+" "+boundary, test.want)
 					return err
 				})

@@ -198,9 +198,12 @@ func validCall(c *donav1.CallOutcome) bool {
 }
 
 func validOpen(c *donav1.OpenCalls) bool {
-	return c != nil && limits.OptionalName(c.Variant) == nil && uint64(c.Count) <= limits.CountPerItem &&
-		(c.EndpointId == "" || limits.ID(c.EndpointId) == nil) &&
-		(c.CallerService == "" || limits.Service(c.CallerService) == nil)
+	if c == nil || uint64(c.Count) > limits.CountPerItem {
+		return false
+	}
+	validEndpoint := c.EndpointId == "" || limits.ID(c.EndpointId) == nil
+	validCaller := c.CallerService == "" || limits.Service(c.CallerService) == nil
+	return validEndpoint && validCaller && limits.OptionalName(c.Variant) == nil
 }
 
 func validLatencies(c *donav1.CallOutcome) bool {

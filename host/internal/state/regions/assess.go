@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/residency"
 )
 
@@ -31,15 +30,6 @@ type Unseen struct {
 	// ContactMS is the last time at which it can have received a snapshot. 0 = the end of the span.
 	ContactMS int64
 	Span      residency.Span
-}
-
-// Assess is [Timeline.Assess] for one caller.
-func Assess(tx store.ReadTx, u Unseen) (risk residency.Risk, boundary string, err error) {
-	timeline, err := LoadTimeline(tx)
-	if err != nil {
-		return residency.MayCross, "", err
-	}
-	return timeline.Assess(u)
 }
 
 // Assess returns the worst that a caller's unseen calls can have done, by the rules of their time.

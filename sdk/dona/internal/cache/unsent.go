@@ -213,7 +213,7 @@ func visitAbandoned(root *os.Root, id string, yield func(*Left) bool) bool {
 	}
 	left := &Left{ID: id, root: root}
 	left.Marker, err = left.read(name)
-	if errors.Is(err, fs.ErrNotExist) { // whoever had the lock has finished
+	if errors.Is(err, fs.ErrNotExist) { // another caller has delivered its batches
 		return true
 	}
 	if err != nil { // the lock alone proves that its owner has ended

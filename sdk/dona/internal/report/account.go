@@ -24,7 +24,7 @@ type Rules struct {
 	Boundaries *donav1.Boundaries
 }
 
-// SetRules records a service's rules. The hosts are told immediately if its boundaries have changed.
+// SetRules records a service's rules. A change of its boundaries is reported immediately.
 func (r *Reporter) SetRules(service string, rules Rules) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
