@@ -39,23 +39,23 @@ test-long: CONCURRENCY := -p 3 -parallel 4
 race race-quick: CONCURRENCY := -p 3 -parallel 3
 
 # Packages whose tests all build and start programs. make test leaves them out.
-SYSTEM_PKGS := $(patsubst %/,./%,$(sort $(dir $(wildcard cmd/internal/systest/*/*_test.go)))) \
+SYSTEM_PKGS := $(patsubst %/,./%,$(sort $(dir $(wildcard internal/testing/e2e/*/*_test.go)))) \
   ./examples/egress ./examples/plugins ./cmd/dona/internal/scaffold
 
 # go test starts packages in this order: the slowest first, and those that mostly wait
 # between those that use the CPU.
-ALL_PKGS := $(filter %/verdict,$(SYSTEM_PKGS)) ./host/internal/testing/verdictsim ./cmd/internal/systest/{cli,twohosts,egress,pools} ./host/pool ./plugins ./builtin ./host/store/redis \
-  ./host/internal/wiring/pluginadmin/recipes ./cmd/dona/internal/server/{demo,proxy} ./cmd/internal/systest/{singlehost,soak} ./examples/plugins $(SYSTEM_PKGS) ./...
+ALL_PKGS := $(filter %/verdict,$(SYSTEM_PKGS)) ./host/release/verdictsim ./internal/testing/e2e/{cli,twohosts,egress,pools} ./host/pool ./plugins ./builtin ./host/store/redis \
+  ./host/wiring/pluginadmin/recipes ./cmd/dona/internal/{demo,proxy} ./internal/testing/e2e/{singlehost,soak} ./examples/plugins $(SYSTEM_PKGS) ./...
 
 # Packages that share state between goroutines on the request path, or in sessions and stores.
 RACE_PKGS := ./host/{session,store} ./plugins/runner ./sdk/dona ./sdk/dona/{donagrpc,identity,svidfile} \
-  ./sdk/{dona/internal,internal}/... ./sdk/{worker,worker/upstream,plugin} ./cmd/dona/internal/server/{endpoint,proxy,register} \
+  ./internal/{client,ingress}/... ./sdk/{worker,worker/upstream,plugin} ./cmd/dona/internal/{proxy,proxy/endpoint,register} \
   ./cmd/proxy-gateway/internal/{forward,wait} ./cmd/proxy-checker/internal/session
 
 # These share state too, but take over a quarter of an hour with the race detector. .ci/run does
 # that with their suites.
-SUITE_RACE_PKGS := ./host ./host/internal/... ./host/{api,snapshot,service,rollout,delivery,audit,check,identity,pool} \
-  ./host/store/{embedded,redis} ./plugins
+SUITE_RACE_PKGS := ./host ./host/{api,cluster,healthcheck,identity,internal,plugins,release,residency,service,snapshot,wiring}/... \
+  ./host/{apply,audit,delivery,notify,planner,pool,pool/members,pool/totals} ./host/store/{backup,embedded,oldrecords,redis} ./plugins
 
 # $(call except,PATTERNS) lists every package that does not match the patterns.
 except = $(if $(1),$$($(GO) list ./... | grep -vxF "$$($(GO) list $(1))"),./...)
@@ -130,7 +130,7 @@ test-kubelet: dist-quick ## release through the chart and the image on a real ku
 .PHONY: race
 race: tools ## run the quick and the long tests with the race detector; requires a C compiler
 	@GORACE='atexit_sleep_ms=10 halt_on_error=1' .ci/test $@ -race -timeout 30m $(TESTFLAGS) \
-	  $(or $(PKGS),$(call except,./proto/... $(SYSTEM_PKGS)) ./cmd/internal/systest/{checker,gateway})
+	  $(or $(PKGS),$(call except,./proto/... $(SYSTEM_PKGS)) ./internal/testing/e2e/{checker,gateway})
 
 .PHONY: race-quick
 race-quick: tools ## run the quick tests of RACE_PKGS with the race detector; accepts PKGS; requires a C compiler
@@ -193,9 +193,9 @@ endif
 .PHONY: test-sites
 test-sites: ## test the proxy with Socket.IO clients, a certificate renewal, Verdaccio, GraphQL clients and small teams, in real time
 	@.ci/install gunicorn node npm pebble python3-django
-	npm install --ignore-scripts --no-fund --no-audit --no-package-lock --loglevel=error --prefix cmd/dona/internal/server/proxy/testdata/socketio
-	DONA_TEST_SITES=1 $(GO) test -count=1 -v ./cmd/dona/internal/server/proxy -run 'TestSocketIO|TestCertificateRenewal'
-	DONA_TEST_SITES=1 $(GO) test -count=1 -v -timeout 45m -parallel 1 ./cmd/internal/systest/verdict -run 'TestRegistry|TestSmallTeams|TestGraphQLClients'
+	npm install --ignore-scripts --no-fund --no-audit --no-package-lock --loglevel=error --prefix cmd/dona/internal/proxy/testdata/socketio
+	DONA_TEST_SITES=1 $(GO) test -count=1 -v ./cmd/dona/internal/proxy -run 'TestSocketIO|TestCertificateRenewal'
+	DONA_TEST_SITES=1 $(GO) test -count=1 -v -timeout 45m -parallel 1 ./internal/testing/e2e/verdict -run 'TestRegistry|TestSmallTeams|TestGraphQLClients'
 
 .PHONY: test-apps
 test-apps: ## release real applications, with and without mistakes; resumes; accepts TESTS, RUN and PARALLEL; requires Linux and micromamba
@@ -232,12 +232,12 @@ bench: ## run the benchmarks and update docs/contributing/benchmarks.md; JOB=NAM
 ifneq ($(JOB),verdict)
 	@.ci/install redis-server $(if $(filter fleet%,$(JOB)),etcd,caddy h2load haproxy nginx npm traefik wrk)
 endif
-	cd cmd/internal/bench && $(GO) run . -job '$(JOB)' -write ../../../docs/contributing/benchmarks.md $(ARGS)
+	cd internal/testing/bench && $(GO) run . -job '$(JOB)' -write ../../../docs/contributing/benchmarks.md $(ARGS)
 
 .PHONY: bench-gateway
 bench-gateway: ## benchmark the gateway against HAProxy, Squid and net/http
 	@.ci/install haproxy squid
-	cd cmd/internal/bench && $(GO) run . -job gateway -write ../../../docs/contributing/benchmarks.md
+	cd internal/testing/bench && $(GO) run . -job gateway -write ../../../docs/contributing/benchmarks.md
 
 .PHONY: bench-kubernetes
 bench-kubernetes: ## benchmark dona-kube with 500 and 5,000 pods
@@ -267,8 +267,8 @@ lint: api-check lint-conditions ## run lint-conditions, gofmt, go vet, the linte
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); echo 'run gofmt -w on these'; exit 1; }
 	@.ci/install flake8 mypy
 	flake8 --max-line-length 100 $$(git ls-files '*.py')
-	mypy --strict --disable-error-code import --follow-imports skip --cache-dir $(CACHE)/mypy $$(git ls-files '*.py' ':!cmd/internal/systest/verdict/testdata/*' ':!.ci/dist/acceptance/testdata/photos/*')
-	$(GO) -C cmd/internal/bench vet ./...
+	mypy --strict --disable-error-code import --follow-imports skip --cache-dir $(CACHE)/mypy $$(git ls-files '*.py' ':!internal/testing/e2e/verdict/testdata/*' ':!.ci/dist/acceptance/testdata/photos/*')
+	$(GO) -C internal/testing/bench vet ./...
 	$(GO) -C .ci/tools test ./conditions ./apicheck
 	lint=$$(.ci/linter); for module in . cmd/dona-kube .ci/dist; do \
 	  (cd $$module && "$$lint" run ./... && "$$lint" run --enable-only errcheck --new-from-rev $(ERRCHECK_SINCE) ./...); \
@@ -342,14 +342,14 @@ buf:
 .PHONY: egress-clients
 egress-clients: ## test the gateway with curl, git, Go, Node.js and Chromium
 	@.ci/install chromium curl git node npm
-	npm install --no-fund --no-audit --no-package-lock --loglevel=error --prefix cmd/internal/systest/egress/testdata/node
-	EGRESS_CLIENTS=all $(GO) test -count=1 -run 'TestClients$$' ./cmd/internal/systest/egress
+	npm install --no-fund --no-audit --no-package-lock --loglevel=error --prefix internal/testing/e2e/egress/testdata/node
+	EGRESS_CLIENTS=all $(GO) test -count=1 -run 'TestClients$$' ./internal/testing/e2e/egress
 
 .PHONY: egress-realtime
 egress-realtime: ## test a mostly bad proxy list and two minutes of list turnover; requires an idle machine
-	$(GO) test -v -count=1 -timeout 30m -run '^TestMostlyBadList$$' ./cmd/internal/systest/gateway -realtime 1m
+	$(GO) test -v -count=1 -timeout 30m -run '^TestMostlyBadList$$' ./internal/testing/e2e/gateway -realtime 1m
 	@.ci/install microsocks squid tinyproxy
-	$(GO) test -v -count=1 -run '^TestListTurnover$$' ./cmd/internal/systest/pools -turnover 2m
+	$(GO) test -v -count=1 -run '^TestListTurnover$$' ./internal/testing/e2e/pools -turnover 2m
 
 .PHONY: node-client
 node-client: ## test the Node.js client example against the Go SDK

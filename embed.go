@@ -13,14 +13,14 @@ import (
 //
 //go:embed go.mod go.sum
 //go:embed proto/controlplane/v1 proto/dona/v1 proto/plugin/v1
-//go:embed sdk/plugin sdk/internal/version sdk/worker/fault
-//go:embed sdk/dona/internal/hash sdk/dona/plan
-//go:embed sdk/shared/atomicfile sdk/shared/backend sdk/shared/secretfile sdk/shared/semver
-//go:embed sdk/shared/textfile sdk/shared/units sdk/shared/yamldoc
+//go:embed sdk/plugin sdk/worker/fault
 //go:embed plugins/*.go plugins/analysis plugins/probe plugins/strategy plugins/plugintest
-//go:embed plugins/image plugins/internal plugins/lock plugins/restrict plugins/runner plugins/watchdog
-//go:embed internal/backoff internal/childproc internal/planweight internal/plugintrial internal/querylint internal/replay
-//go:embed internal/socketdir
+//go:embed plugins/image plugins/internal plugins/lock plugins/restrict plugins/runner plugins/trial
+//go:embed internal/routing/hash internal/routing/plan internal/spec/backend internal/spec/querylint
+//go:embed internal/protocol/handshake internal/protocol/schema
+//go:embed internal/process/backoff internal/process/buildinfo internal/process/childproc internal/process/socketdir
+//go:embed internal/text/atomicfile internal/text/line internal/text/secretfile internal/text/semver
+//go:embed internal/text/textfile internal/text/units internal/text/yamldoc
 //go:embed examples/plugins/order-value/dodona/*.py
 //go:embed examples/plugins/node-http/dodona/*.js examples/plugins/node-http/package.json
 var sources embed.FS

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestTopLevel keeps this directory small. internal/repocheck checks the rest of the repository.
+// TestTopLevel keeps this directory small. internal/testing/repocheck checks the rest of the repository.
 func TestTopLevel(t *testing.T) {
 	names, err := exec.Command("git", "ls-tree", "--name-only", "HEAD").Output()
 	if err != nil {

@@ -11,9 +11,9 @@ import (
 	execanalysis "github.com/dodona-project/dodona/builtin/analysis/exec"
 	"github.com/dodona-project/dodona/builtin/analysis/httpjson"
 	"github.com/dodona-project/dodona/builtin/analysis/prometheus"
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/builtin/analysis/sequential"
 	"github.com/dodona-project/dodona/builtin/analysis/webhook"
-	"github.com/dodona-project/dodona/builtin/internal/samezone"
 	execprobe "github.com/dodona-project/dodona/builtin/probe/exec"
 	"github.com/dodona-project/dodona/builtin/probe/grpc"
 	"github.com/dodona-project/dodona/builtin/probe/http"
@@ -26,13 +26,13 @@ import (
 	"github.com/dodona-project/dodona/builtin/strategy/priority"
 	"github.com/dodona-project/dodona/builtin/strategy/random"
 	"github.com/dodona-project/dodona/builtin/strategy/roundrobin"
-	"github.com/dodona-project/dodona/internal/comparison"
-	"github.com/dodona-project/dodona/internal/proxycheck"
-	"github.com/dodona-project/dodona/internal/rehearsal"
+	"github.com/dodona-project/dodona/builtin/strategy/samezone"
+	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/process/buildinfo"
+	"github.com/dodona-project/dodona/internal/spec/proxycheck"
 	"github.com/dodona-project/dodona/plugins"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
-	"github.com/dodona-project/dodona/sdk/shared/buildinfo"
 )
 
 // version is the host's version, because built-in plugins are released with it.

@@ -17,12 +17,12 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/builtin"
+	"github.com/dodona-project/dodona/internal/spec/backend"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/analysis"
 	"github.com/dodona-project/dodona/plugins/strategy"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
-	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
 // The test binary is the host's program: built-ins run as processes of it.

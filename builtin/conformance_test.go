@@ -10,11 +10,11 @@ import (
 	"testing"
 
 	"github.com/dodona-project/dodona/builtin"
+	"github.com/dodona-project/dodona/internal/spec/backend"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/external"
 	"github.com/dodona-project/dodona/plugins/plugintest"
 	"github.com/dodona-project/dodona/sdk/plugin"
-	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
 // needs are what built-ins are configured with to be tested.

@@ -11,12 +11,12 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/browser"
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/browser/chromium"
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/fetch"
 	"github.com/dodona-project/dodona/builtin/internal/reach"
-	"github.com/dodona-project/dodona/internal/browser"
-	"github.com/dodona-project/dodona/internal/browser/chromium"
-	"github.com/dodona-project/dodona/internal/rehearsal"
-	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
-	"github.com/dodona-project/dodona/internal/rehearsal/settings"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
@@ -50,7 +50,7 @@ func (rehearsalAnalysis) Evaluate(ctx context.Context, req *pluginv1.EvaluateReq
 		c, _ := plugin.Config[rehearsalConfig](ctx)
 		o.Secret = c.LoginSecret
 	}
-	if !settings.RequiresBrowser(req.GetRehearsal()) || len(req.StableAddresses) == 0 {
+	if !rehearse.RequiresBrowser(req.GetRehearsal()) || len(req.StableAddresses) == 0 {
 		return rehearsal.Run(ctx, o, req).Reply, nil
 	}
 	reply := rehearseInBrowser(ctx, o, req)

@@ -15,11 +15,11 @@ import (
 
 	"github.com/dodona-project/dodona/host"
 	"github.com/dodona-project/dodona/host/config"
-	"github.com/dodona-project/dodona/host/internal/testing/testwait"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
+	"github.com/dodona-project/dodona/internal/testing/svidtest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
-	"github.com/dodona-project/dodona/sdk/dona/svidtest"
 )
 
 // initCluster does what dona-host init does. It returns the host's flags and an admin.

@@ -3,8 +3,8 @@ package host
 import (
 	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/check"
-	"github.com/dodona-project/dodona/host/internal/support/memusage"
+	"github.com/dodona-project/dodona/host/healthcheck"
+	"github.com/dodona-project/dodona/host/internal/memusage"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/pool/rest"
 )
@@ -31,7 +31,7 @@ func (h *Host) apiOptions() api.Options {
 }
 
 // openAPI creates the gRPC server with all services, and mounts their HTTP routes.
-func (h *Host) openAPI(control *api.ControlPlane, checks *check.Broker, egress *pool.Pool, tokens *rest.Tokens) error {
+func (h *Host) openAPI(control *api.ControlPlane, checks *healthcheck.Broker, egress *pool.Pool, tokens *rest.Tokens) error {
 	o := h.apiOptions()
 	o.HostAdmin.Sessions, o.HostAdmin.Archive = control.Sessions, control.Attester.Archive
 	o.HostAdmin.Operate.Release = h.releaseStore(control)

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/dodona-project/dodona/host"
-	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

@@ -4,17 +4,17 @@ import (
 	"path/filepath"
 
 	"github.com/dodona-project/dodona/host/config"
-	"github.com/dodona-project/dodona/host/internal/domain/evaluation"
-	"github.com/dodona-project/dodona/host/internal/domain/pluginpins"
-	"github.com/dodona-project/dodona/host/internal/wiring/loop"
-	"github.com/dodona-project/dodona/internal/plugintrial"
+	"github.com/dodona-project/dodona/host/plugins/evaluation"
+	"github.com/dodona-project/dodona/host/plugins/pins"
+	"github.com/dodona-project/dodona/host/wiring/loop"
 	"github.com/dodona-project/dodona/plugins/external"
+	"github.com/dodona-project/dodona/plugins/trial"
 )
 
 // clusterPlugins is the host's part in the distribution of signed plugins.
 type clusterPlugins struct {
 	dir  *external.ClusterDir // nil if the host trusts no key
-	pins *pluginpins.Service  // nil until the store is usable
+	pins *pins.Service        // nil until the store is usable
 }
 
 // openClusterPlugins opens the directory of cluster plugins, if the host trusts any key.
@@ -26,8 +26,8 @@ func (h *Host) openClusterPlugins() (err error) {
 func (h *Host) reloadSigningKeys(c *config.Config) { h.cluster.dir.SetKeys(c.PluginKeys) }
 
 // followPluginPins creates the pin service and returns the loop of this host's member.
-func (h *Host) followPluginPins(probes *plugintrial.RecentProbes, checks *evaluation.Service) loop.Loop {
-	h.cluster.pins = &pluginpins.Service{
+func (h *Host) followPluginPins(probes *trial.RecentProbes, checks *evaluation.Service) loop.Loop {
+	h.cluster.pins = &pins.Service{
 		Store: h.store.Store, Audit: h.store.Audit, HostID: h.store.HostID, Dir: h.cluster.dir,
 		Hosts: h.store.Cluster.PeersWithin, PeerCredentials: h.identity.PeerCredentials(),
 	}
@@ -35,7 +35,7 @@ func (h *Host) followPluginPins(probes *plugintrial.RecentProbes, checks *evalua
 	member := &external.Member{
 		Dir: h.cluster.dir, LocalDir: h.plugins.LocalDir(), Host: h.plugins.Host, Reload: h.plugins.Reload,
 		Cluster: h.cluster.pins, Mirror: true, Logger: h.log.Named("cluster-plugins"),
-		Targets: []plugintrial.Source{probes, checks},
+		Targets: []trial.Source{probes, checks},
 	}
 	return loop.New("cluster plugins", member.Run)
 }

@@ -7,9 +7,9 @@ import (
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 
-	"github.com/dodona-project/dodona/host/internal/wiring/httpserver"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/wiring/httpserver"
 )
 
 // FindProxies has a check find proxies as available.

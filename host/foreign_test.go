@@ -16,7 +16,7 @@ import (
 
 	"github.com/dodona-project/dodona/host"
 	"github.com/dodona-project/dodona/host/config"
-	"github.com/dodona-project/dodona/host/internal/testing/testwait"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
 	"github.com/dodona-project/dodona/host/store/redis"

@@ -17,17 +17,17 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/cluster/rules"
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/identity"
-	"github.com/dodona-project/dodona/host/internal/domain/notify"
-	"github.com/dodona-project/dodona/host/internal/state/rules"
-	"github.com/dodona-project/dodona/host/internal/support/alarm"
-	"github.com/dodona-project/dodona/host/internal/wiring/hostidentity"
-	"github.com/dodona-project/dodona/host/internal/wiring/hoststore"
-	"github.com/dodona-project/dodona/host/internal/wiring/httpserver"
-	"github.com/dodona-project/dodona/host/internal/wiring/pluginadmin"
+	"github.com/dodona-project/dodona/host/internal/alarm"
+	"github.com/dodona-project/dodona/host/notify"
 	"github.com/dodona-project/dodona/host/snapshot"
-	"github.com/dodona-project/dodona/host/telemetry"
+	"github.com/dodona-project/dodona/host/wiring/hostidentity"
+	"github.com/dodona-project/dodona/host/wiring/hoststore"
+	"github.com/dodona-project/dodona/host/wiring/httpserver"
+	"github.com/dodona-project/dodona/host/wiring/pluginadmin"
+	"github.com/dodona-project/dodona/internal/process/telemetry"
 )
 
 // A Host is one control-plane server. Create it with New and call Run once.

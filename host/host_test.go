@@ -28,8 +28,8 @@ import (
 	"github.com/dodona-project/dodona/builtin"
 	"github.com/dodona-project/dodona/host"
 	"github.com/dodona-project/dodona/host/config"
-	"github.com/dodona-project/dodona/host/internal/testing/testwait"
-	"github.com/dodona-project/dodona/host/loopback"
+	"github.com/dodona-project/dodona/host/internal/testwait"
+	"github.com/dodona-project/dodona/internal/process/loopback"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

@@ -10,9 +10,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/dodona-project/dodona/host/internal/wiring/hostidentity"
 	"github.com/dodona-project/dodona/host/store/datadir"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
+	"github.com/dodona-project/dodona/host/wiring/hostidentity"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 )
 
 // addressFile, in the data directory, lets tools on this machine find a host whose ports

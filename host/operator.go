@@ -13,11 +13,11 @@ import (
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/fsck"
 	"github.com/dodona-project/dodona/host/identity"
-	"github.com/dodona-project/dodona/host/internal/wiring/auditjobs"
-	"github.com/dodona-project/dodona/host/internal/wiring/hostidentity"
-	"github.com/dodona-project/dodona/host/internal/wiring/hoststore"
-	"github.com/dodona-project/dodona/host/rollout"
+	"github.com/dodona-project/dodona/host/release/rollout"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/wiring/auditjobs"
+	"github.com/dodona-project/dodona/host/wiring/hostidentity"
+	"github.com/dodona-project/dodona/host/wiring/hoststore"
 )
 
 // An Operator is an admin/<name> identity, with its certificate, key and bundle in PEM.

@@ -8,29 +8,29 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/api"
+	"github.com/dodona-project/dodona/host/apply"
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/check"
 	"github.com/dodona-project/dodona/host/delivery"
-	"github.com/dodona-project/dodona/host/internal/domain/apply"
-	"github.com/dodona-project/dodona/host/internal/domain/callers"
-	"github.com/dodona-project/dodona/host/internal/domain/evaluation"
-	"github.com/dodona-project/dodona/host/internal/domain/members"
-	"github.com/dodona-project/dodona/host/internal/domain/notify"
-	"github.com/dodona-project/dodona/host/internal/domain/presence"
-	"github.com/dodona-project/dodona/host/internal/domain/summary"
-	"github.com/dodona-project/dodona/host/internal/domain/watchers"
-	"github.com/dodona-project/dodona/host/internal/support/alarm"
-	"github.com/dodona-project/dodona/host/internal/wiring/auditjobs"
-	"github.com/dodona-project/dodona/host/internal/wiring/loop"
-	"github.com/dodona-project/dodona/host/internal/wiring/pluginadapter"
-	"github.com/dodona-project/dodona/host/internal/wiring/servicejobs"
+	"github.com/dodona-project/dodona/host/healthcheck"
+	"github.com/dodona-project/dodona/host/internal/alarm"
+	"github.com/dodona-project/dodona/host/notify"
+	"github.com/dodona-project/dodona/host/plugins/adapter"
+	"github.com/dodona-project/dodona/host/plugins/evaluation"
 	"github.com/dodona-project/dodona/host/pool"
+	"github.com/dodona-project/dodona/host/pool/members"
 	"github.com/dodona-project/dodona/host/pool/supply"
-	"github.com/dodona-project/dodona/host/rollout"
+	"github.com/dodona-project/dodona/host/release/callerhealth"
+	"github.com/dodona-project/dodona/host/release/rollout"
+	"github.com/dodona-project/dodona/host/release/summary"
+	"github.com/dodona-project/dodona/host/residency/callerledger"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/snapshot"
+	"github.com/dodona-project/dodona/host/snapshot/watchers"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/wiring/auditjobs"
+	"github.com/dodona-project/dodona/host/wiring/loop"
+	"github.com/dodona-project/dodona/host/wiring/servicejobs"
 	"github.com/dodona-project/dodona/plugins/analysis"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -41,7 +41,7 @@ type planes struct {
 	sessions   *session.Registry
 	feeds      *snapshot.Feeds
 	pool       *pool.Pool
-	strategies *pluginadapter.Strategies
+	strategies *adapter.Strategies
 	loops      []loop.Loop
 }
 
@@ -49,8 +49,8 @@ type planes struct {
 // not access the store.
 func (h *Host) wire() error {
 	c, st := h.config, h.store
-	p := &planes{strategies: pluginadapter.NewStrategies(h.plugins.Host)}
-	probes, analyzers := pluginadapter.NewProbes(h.plugins.Host), analysis.New(h.plugins.Host)
+	p := &planes{strategies: adapter.NewStrategies(h.plugins.Host)}
+	probes, analyzers := adapter.NewProbes(h.plugins.Host), analysis.New(h.plugins.Host)
 
 	kept := h.rules.Store()      // for whatever reads or changes a rule
 	actions := audit.Guard(kept) // for writes that carry an audit entry
@@ -67,7 +67,7 @@ func (h *Host) wire() error {
 	// The supplier and the check broker depend on the pool, and it on them, so it gets
 	// holders that are filled in afterwards.
 	var supplier struct{ *supply.Supplier }
-	var checks struct{ *check.Broker }
+	var checks struct{ *healthcheck.Broker }
 	p.pool = pool.New(pool.Options{
 		Store: actions, Audit: st.Audit, HostID: st.HostID, Secrets: &supplier, Sources: &supplier, Compiler: p.strategies,
 		Strategy: p.strategies.Validate, Probe: probes.ValidateIfInstalled, Checks: &checks, CheckInterval: c.CheckInterval, CheckTimeout: c.CheckTimeout,
@@ -80,12 +80,12 @@ func (h *Host) wire() error {
 	if err != nil {
 		return err
 	}
-	checks.Broker = check.New(check.Options{
-		Store: st.Store, Planes: map[string]check.Plane{service.CheckPlane: plane, pool.CheckPlane: p.pool},
-		Rules: check.DefaultRules(c.CheckInterval, c.CheckTimeout), Window: c.ControlPlane.MaxCheckClaim,
+	checks.Broker = healthcheck.New(healthcheck.Options{
+		Store: st.Store, Planes: map[string]healthcheck.Plane{service.CheckPlane: plane, pool.CheckPlane: p.pool},
+		Rules: healthcheck.DefaultRules(c.CheckInterval, c.CheckTimeout), Window: c.ControlPlane.MaxCheckClaim,
 		Logger: h.log.Named("checks"), Registerer: h.metrics,
 	})
-	checker := check.NewChecker(checks.Broker, probes, check.InsidePrefix+st.HostID)
+	checker := healthcheck.NewChecker(checks.Broker, probes, healthcheck.InsidePrefix+st.HostID)
 
 	p.sessions, err = session.New(session.Options{
 		Store: store.Prioritized(st.Store, store.Critical), Plane: plane, PlaneName: "service", Host: st.HostID, Shared: st.Shared,
@@ -134,20 +134,20 @@ func (h *Host) wire() error {
 		Redact: h.plugins.RedactPolicy, RedactConfig: h.plugins.Redact, ConfiguredServer: h.plugins.ConfiguredServer,
 		Watchers: roster,
 		TempDir:  tempDir,
-		Presence: presence.New(st.Store, st.Audit, st.Cluster),
+		Presence: callerledger.New(st.Store, st.Audit, st.Cluster),
 		Alarms:   h.alarms.BySource,
 		Evaluations: &evaluation.Service{
 			Store: actions, Audit: st.Audit, Rollouts: rollouts, Plugins: h.plugins.Host, Endpoints: plane.Targets, ProbeTimeout: c.CheckTimeout,
 		},
 	}
-	tracker := callers.NewTracker(st.Store, st.HostID, callers.Services{
+	tracker := callerhealth.NewTracker(st.Store, st.HostID, callerhealth.Services{
 		Exists: plane.Exists,
 		Serving: func(tx store.ReadTx, name string) ([]*statev1.EndpointState, error) {
 			built, err := plane.Build(tx, name, nil)
 			if err != nil {
 				return nil, err
 			}
-			return callers.ServingEndpoints(tx, plane, built.Config)
+			return callerhealth.ServingEndpoints(tx, plane, built.Config)
 		},
 	})
 	control.Reports.Observe = tracker.Observe

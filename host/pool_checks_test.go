@@ -14,9 +14,9 @@ import (
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 
-	"github.com/dodona-project/dodona/host/internal/testing/testwait"
+	"github.com/dodona-project/dodona/host/internal/testwait"
+	"github.com/dodona-project/dodona/internal/testing/proxytest"
 	"github.com/dodona-project/dodona/sdk/worker"
-	"github.com/dodona-project/dodona/sdk/worker/proxytest"
 )
 
 // TestProxiesAreChecked: what is imported is checked by a real probe process, becomes

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dodona-project/dodona/host/internal/testing/testwait"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"

@@ -11,7 +11,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/protocol"
 )
 
 // maxReleaseWarnings keeps the trailer below the size limits of clients and proxies.
@@ -46,7 +46,7 @@ func (h *Host) releaseStore(control *api.ControlPlane) func(ctx context.Context,
 		for _, warning := range ruleWarnings {
 			h.log.Warn("released the store", "warning", warning)
 		}
-		_ = grpc.SetTrailer(ctx, metadata.MD{reason.WarningKey: append(ruleWarnings, warnings...)}) // fails for a call over HTTP
+		_ = grpc.SetTrailer(ctx, metadata.MD{protocol.WarningKey: append(ruleWarnings, warnings...)}) // fails for a call over HTTP
 		return true, nil
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/dodona-project/dodona/internal/reason"
-	"github.com/dodona-project/dodona/internal/restoremark"
+	"github.com/dodona-project/dodona/host/store/datadir"
+	"github.com/dodona-project/dodona/internal/protocol"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -39,7 +39,7 @@ func TestReleaseWarnsAboutWeightsWithoutARunningVariant(t *testing.T) {
 	check(t, r.stop())
 
 	// The restored data still lists every endpoint of v1.
-	check(t, restoremark.Set(dir))
+	check(t, datadir.MarkRestored(dir))
 	r = start(t, flags)
 	r.waitReady()
 	admin, client := r.clients()
@@ -48,7 +48,7 @@ func TestReleaseWarnsAboutWeightsWithoutARunningVariant(t *testing.T) {
 	var trailer metadata.MD
 	reply, err := admin.ReleaseStore(ctx, &donav1.ReleaseStoreRequest{}, grpc.Trailer(&trailer))
 	check(t, err)
-	warnings := trailer.Get(reason.WarningKey)
+	warnings := trailer.Get(protocol.WarningKey)
 	if !reply.Released || len(warnings) != 1 {
 		t.Fatalf("released is %t, with the warnings %q", reply.Released, warnings)
 	}

@@ -1,9 +1,9 @@
 package host
 
 import (
-	"github.com/dodona-project/dodona/host/internal/domain/rulekinds"
-	"github.com/dodona-project/dodona/host/internal/state/rules"
+	"github.com/dodona-project/dodona/host/cluster/rules"
 	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/wiring/rulekinds"
 )
 
 // newKeeper has a plane of its own, because a host on standby needs it to adopt a store.

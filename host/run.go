@@ -8,9 +8,9 @@ import (
 
 	"google.golang.org/grpc/health/grpc_health_v1"
 
-	"github.com/dodona-project/dodona/host/internal/wiring/loop"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/wiring/loop"
 	"github.com/dodona-project/dodona/plugins"
 )
 

@@ -25,7 +25,7 @@ import (
 
 	"github.com/dodona-project/dodona/host"
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/internal/testing/testwait"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"

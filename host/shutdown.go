@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/dodona-project/dodona/host/internal/wiring/hostidentity"
+	"github.com/dodona-project/dodona/host/wiring/hostidentity"
 )
 
 const (

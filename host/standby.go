@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/api"
-	"github.com/dodona-project/dodona/host/internal/state/replication"
-	"github.com/dodona-project/dodona/host/internal/wiring/auditjobs"
-	"github.com/dodona-project/dodona/host/internal/wiring/loop"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/restoremark"
+	"github.com/dodona-project/dodona/host/store/datadir"
+	"github.com/dodona-project/dodona/host/store/replication"
+	"github.com/dodona-project/dodona/host/wiring/auditjobs"
+	"github.com/dodona-project/dodona/host/wiring/loop"
 )
 
 const (
@@ -35,7 +35,7 @@ func (h *Host) loadState(ctx context.Context) (err error) {
 	if err := h.store.Cluster.Claim(ctx); err != nil {
 		return err
 	}
-	if err := restoremark.Take(h.config.DataDir, func() error { return h.store.Cluster.RecordRestore(ctx) }); err != nil {
+	if err := datadir.TakeRestoreMark(h.config.DataDir, func() error { return h.store.Cluster.RecordRestore(ctx) }); err != nil {
 		return err
 	}
 	if err := h.rules.Sync(ctx); err != nil {

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/dodona-project/dodona/host"
+	"github.com/dodona-project/dodona/internal/testing/otlptest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/donaotel/otlptest"
 )
 
 // spans returns the spans that came, by name.

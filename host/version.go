@@ -3,8 +3,8 @@ package host
 import (
 	"strings"
 
+	"github.com/dodona-project/dodona/internal/process/buildinfo"
 	"github.com/dodona-project/dodona/sdk/plugin"
-	"github.com/dodona-project/dodona/sdk/shared/buildinfo"
 )
 
 // Version is the version of the host's source. It ends in -dev between releases.

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/dodona-project/dodona/internal/protocol/handshake"
 	"github.com/dodona-project/dodona/plugins/runner"
-	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
 
 // An attached plugin is a process of somebody else's, such as a debugger's. The host
@@ -31,7 +31,7 @@ func (g *generation) attach(ctx context.Context, _ string) error {
 	}
 	conn, err := grpc.NewClient("unix:"+g.file.Path,
 		grpc.WithTransportCredentials(insecure.NewCredentials()), // its directory is for this user only
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxReplyLen), grpc.MaxCallSendMsgSize(wire.MaxMessageLen)),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxReplyLen), grpc.MaxCallSendMsgSize(handshake.MaxMessageLen)),
 		grpc.WithMaxHeaderListSize(maxHeaderLen),
 		grpc.WithDisableServiceConfig(), grpc.WithDisableRetry(),
 	)

@@ -15,10 +15,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/dodona-project/dodona/internal/protocol/handshake"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/strategy"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
-	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
 
 // The same small call in three ways, each to another process over a unix
@@ -47,8 +47,8 @@ func BenchmarkCall(b *testing.B) {
 	})
 	b.Run("go-plugin", func(b *testing.B) {
 		client := goplugin.NewClient(&goplugin.ClientConfig{
-			HandshakeConfig:  goplugin.HandshakeConfig{MagicCookieKey: wire.CookieKey, MagicCookieValue: wire.CookieValue},
-			VersionedPlugins: map[int]goplugin.PluginSet{wire.ProtocolVersion: {wire.PluginSet: bare{}}},
+			HandshakeConfig:  goplugin.HandshakeConfig{MagicCookieKey: handshake.CookieKey, MagicCookieValue: handshake.CookieValue},
+			VersionedPlugins: map[int]goplugin.PluginSet{handshake.ProtocolVersion: {handshake.PluginSet: bare{}}},
 			Cmd:              exec.Command(os.Args[0], "__bare"),
 			AutoMTLS:         true,
 			Logger:           hclog.NewNullLogger(),
@@ -59,7 +59,7 @@ func BenchmarkCall(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		conn, err := protocol.Dispense(wire.PluginSet)
+		conn, err := protocol.Dispense(handshake.PluginSet)
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -153,8 +153,8 @@ func benchProcess() {
 	switch os.Args[1] {
 	case "__bare":
 		goplugin.Serve(&goplugin.ServeConfig{
-			HandshakeConfig:  goplugin.HandshakeConfig{MagicCookieKey: wire.CookieKey, MagicCookieValue: wire.CookieValue},
-			VersionedPlugins: map[int]goplugin.PluginSet{wire.ProtocolVersion: {wire.PluginSet: bare{}}},
+			HandshakeConfig:  goplugin.HandshakeConfig{MagicCookieKey: handshake.CookieKey, MagicCookieValue: handshake.CookieValue},
+			VersionedPlugins: map[int]goplugin.PluginSet{handshake.ProtocolVersion: {handshake.PluginSet: bare{}}},
 			GRPCServer:       goplugin.DefaultGRPCServer,
 		})
 		os.Exit(0)

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/testing/badplugins"
 	"github.com/dodona-project/dodona/plugins"
-	"github.com/dodona-project/dodona/plugins/badplugins"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )

@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/internal/protocol/handshake"
+	"github.com/dodona-project/dodona/internal/protocol/schema"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
-	"github.com/dodona-project/dodona/sdk/plugin/schema"
-	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
 
 // description is what a plugin says of itself, checked.
@@ -66,12 +66,12 @@ func checkDescription(id ID, r *pluginv1.DescribeReply) (*description, error) {
 		return nil, fmt.Errorf("plugin has a summary of %d bytes: the limit is 256", len(r.GetSummary()))
 	case len(r.GetCapabilities()) > 64:
 		return nil, fmt.Errorf("plugin has %d capabilities: the limit is 64", len(r.GetCapabilities()))
-	case r.GetMaxConcurrency() > wire.MaxConcurrency:
-		return nil, fmt.Errorf("plugin requests %d concurrent calls: the limit is %d", r.GetMaxConcurrency(), wire.MaxConcurrency)
+	case r.GetMaxConcurrency() > handshake.MaxConcurrency:
+		return nil, fmt.Errorf("plugin requests %d concurrent calls: the limit is %d", r.GetMaxConcurrency(), handshake.MaxConcurrency)
 	}
 	d := &description{version: r.GetVersion(), summary: printable(r.GetSummary()), concurrency: int(r.GetMaxConcurrency()), abilities: r.GetCapabilities()}
 	if d.concurrency == 0 {
-		d.concurrency = wire.DefaultConcurrency
+		d.concurrency = handshake.DefaultConcurrency
 	}
 	var err error
 	d.schema, err = schema.Compile(r.GetConfigSchema())

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/dodona-project/dodona/plugins/watchdog"
+	"github.com/dodona-project/dodona/internal/protocol/handshake"
+	"github.com/dodona-project/dodona/plugins/internal/watchdog"
 	"github.com/dodona-project/dodona/sdk/plugin"
-	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
 
 // builtinArg is the hidden first argument with which a program becomes one of
@@ -23,7 +23,7 @@ func Dispatch(builtins []*plugin.Plugin) {
 		keepInherited()
 		return
 	}
-	if os.Getenv(wire.CookieKey) != wire.CookieValue {
+	if os.Getenv(handshake.CookieKey) != handshake.CookieValue {
 		fmt.Fprintf(os.Stderr, "%s is an internal argument that the host uses to start plugins\n", os.Args[1])
 		os.Exit(2)
 	}

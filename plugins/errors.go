@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/dodona-project/dodona/sdk/plugin/schema"
+	"github.com/dodona-project/dodona/internal/protocol/schema"
 )
 
 var (

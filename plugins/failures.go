@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/dodona-project/dodona/internal/protocol/handshake"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
-	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
 
 const (
@@ -80,7 +80,7 @@ func (h *Host) diagnose(g *generation, missed int) {
 	var trailer metadata.MD
 	_, err := pluginv1.NewLifecycleClient(g.conn).Describe(ctx, &pluginv1.DescribeRequest{HostVersion: g.launch.version},
 		grpc.MaxCallRecvMsgSize(maxDescription), grpc.Trailer(&trailer))
-	reported, overdue := trailer.Get(wire.OverdueTrailer), 0
+	reported, overdue := trailer.Get(handshake.OverdueTrailer), 0
 	if len(reported) > 0 {
 		overdue, _ = strconv.Atoi(reported[0])
 	}

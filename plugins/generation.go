@@ -19,12 +19,12 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/internal/protocol/handshake"
+	"github.com/dodona-project/dodona/internal/protocol/schema"
 	"github.com/dodona-project/dodona/plugins/internal/mtls"
+	"github.com/dodona-project/dodona/plugins/internal/watchdog"
 	"github.com/dodona-project/dodona/plugins/restrict"
 	"github.com/dodona-project/dodona/plugins/runner"
-	"github.com/dodona-project/dodona/plugins/watchdog"
-	"github.com/dodona-project/dodona/sdk/plugin/schema"
-	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
 
 // Bounds of what a plugin sends, in bytes. An answer takes many times its length
@@ -249,7 +249,7 @@ func (g *generation) versionError(ctx context.Context, err error) error {
 
 func (g *generation) clientConfig(tmp string, identity mtls.Client, catch *connCatcher) *goplugin.ClientConfig {
 	return &goplugin.ClientConfig{
-		HandshakeConfig:  goplugin.HandshakeConfig{MagicCookieKey: wire.CookieKey, MagicCookieValue: wire.CookieValue},
+		HandshakeConfig:  goplugin.HandshakeConfig{MagicCookieKey: handshake.CookieKey, MagicCookieValue: handshake.CookieValue},
 		VersionedPlugins: pluginSets(g.protocols),
 		RunnerFunc: func(_ hclog.Logger, cmd *exec.Cmd, socketDir string) (goplugin_runner.Runner, error) {
 			p := runner.New(runner.Config{
@@ -280,7 +280,7 @@ func (g *generation) clientConfig(tmp string, identity mtls.Client, catch *connC
 		SyncStdout:       &lineWriter{line: g.output.stdout},
 		SyncStderr:       &lineWriter{line: g.output.stderr},
 		GRPCDialOptions: []grpc.DialOption{
-			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxReplyLen), grpc.MaxCallSendMsgSize(wire.MaxMessageLen)),
+			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxReplyLen), grpc.MaxCallSendMsgSize(handshake.MaxMessageLen)),
 			grpc.WithMaxHeaderListSize(maxHeaderLen),
 			grpc.WithInitialWindowSize(streamWindow),
 			grpc.WithInitialConnWindowSize(connWindow),
@@ -298,7 +298,7 @@ func (g *generation) restriction() *runner.Restriction {
 	if !g.config.Restricted {
 		return nil
 	}
-	return &runner.Restriction{Files: 4 * wire.MaxConcurrency}
+	return &runner.Restriction{Files: 4 * handshake.MaxConcurrency}
 }
 
 // brokerMethod is go-plugin's stream on which a plugin offers services of its own

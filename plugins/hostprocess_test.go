@@ -20,9 +20,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/dodona-project/dodona/internal/testing/badplugins"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/analysis"
-	"github.com/dodona-project/dodona/plugins/badplugins"
 	"github.com/dodona-project/dodona/plugins/strategy"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )

@@ -22,8 +22,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/internal/testing/badplugins"
 	"github.com/dodona-project/dodona/plugins"
-	"github.com/dodona-project/dodona/plugins/badplugins"
 	"github.com/dodona-project/dodona/plugins/restrict"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"

@@ -13,9 +13,9 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/dodona-project/dodona/internal/protocol/handshake"
 	"github.com/dodona-project/dodona/plugins/restrict"
 	"github.com/dodona-project/dodona/sdk/plugin"
-	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
 
 // Options say what a Host runs and how. The zero value of a field means its
@@ -258,8 +258,8 @@ func (c PluginConfig) check(id ID, known bool) error {
 		return fmt.Errorf("plugins.%s.%s.deadline is %v: must be between 0 (default) and 30m", id.Kind, id.Name, c.Deadline)
 	case c.AddressSpace > 0 && c.AddressSpace < MinAddressSpace:
 		return fmt.Errorf("plugins.%s.%s.maxAddressSpaceMiB is %d: must be 0 (unlimited) or at least %d, which the Go runtime requires", id.Kind, id.Name, c.AddressSpace>>20, MinAddressSpace>>20)
-	case c.MaxConcurrency < 0 || c.MaxConcurrency > wire.MaxConcurrency:
-		return fmt.Errorf("plugins.%s.%s.maxConcurrency is %d: must be between 0 (default) and %d", id.Kind, id.Name, c.MaxConcurrency, wire.MaxConcurrency)
+	case c.MaxConcurrency < 0 || c.MaxConcurrency > handshake.MaxConcurrency:
+		return fmt.Errorf("plugins.%s.%s.maxConcurrency is %d: must be between 0 (default) and %d", id.Kind, id.Name, c.MaxConcurrency, handshake.MaxConcurrency)
 	}
 	for k, v := range c.Env {
 		if k == "" || strings.ContainsAny(k, "=\x00") || strings.ContainsRune(v, 0) {
@@ -273,7 +273,7 @@ func (c PluginConfig) check(id ID, known bool) error {
 }
 
 func reservedEnv(k string) bool {
-	return strings.HasPrefix(k, "PLUGIN_") || strings.HasPrefix(k, wire.CookieKey)
+	return strings.HasPrefix(k, "PLUGIN_") || strings.HasPrefix(k, handshake.CookieKey)
 }
 
 func sortedIDs[V any](m map[ID]V) []ID {

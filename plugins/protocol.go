@@ -5,8 +5,8 @@ import (
 
 	goplugin "github.com/hashicorp/go-plugin"
 
+	"github.com/dodona-project/dodona/internal/protocol/handshake"
 	"github.com/dodona-project/dodona/plugins/runner"
-	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
 
 // oldestProtocol is the first wire major that there ever was.
@@ -22,7 +22,7 @@ func protocolsFrom(newest int) []int {
 }
 
 // spoken are those of this host.
-func spoken() []int { return protocolsFrom(wire.ProtocolVersion) }
+func spoken() []int { return protocolsFrom(handshake.ProtocolVersion) }
 
 func protocolWords(protocols []int) string {
 	if len(protocols) == 1 {
@@ -37,7 +37,7 @@ func protocolWords(protocols []int) string {
 func pluginSets(protocols []int) map[int]goplugin.PluginSet {
 	sets := make(map[int]goplugin.PluginSet, len(protocols))
 	for _, p := range protocols {
-		sets[p] = goplugin.PluginSet{wire.PluginSet: runner.Connection{}}
+		sets[p] = goplugin.PluginSet{handshake.PluginSet: runner.Connection{}}
 	}
 	return sets
 }

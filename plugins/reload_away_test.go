@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/testing/badplugins"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/analysis"
-	"github.com/dodona-project/dodona/plugins/badplugins"
 )
 
 // A plugin that is away is reloaded by starting it, whatever keeps it away, and

@@ -17,9 +17,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/dodona-project/dodona/internal/testing/badplugins"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/analysis"
-	"github.com/dodona-project/dodona/plugins/badplugins"
 )
 
 func TestConcurrencyIsBoundedThenShed(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/dodona-project/dodona/internal/socketdir"
+	"github.com/dodona-project/dodona/internal/process/socketdir"
 	"github.com/dodona-project/dodona/plugins/image"
 	"github.com/dodona-project/dodona/plugins/runner"
 )

@@ -22,9 +22,9 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/dodona-project/dodona/internal/testing/badplugins"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/analysis"
-	"github.com/dodona-project/dodona/plugins/badplugins"
 	"github.com/dodona-project/dodona/plugins/strategy"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"

@@ -12,9 +12,9 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/dodona-project/dodona/internal/protocol/schema"
 	"github.com/dodona-project/dodona/plugins/runner"
 	"github.com/dodona-project/dodona/sdk/plugin"
-	"github.com/dodona-project/dodona/sdk/plugin/schema"
 )
 
 // SecretPrefix starts a reference to one of [PluginConfig.Secrets] in a writeOnly

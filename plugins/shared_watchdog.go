@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/dodona-project/dodona/plugins/watchdog"
+	"github.com/dodona-project/dodona/plugins/internal/watchdog"
 )
 
 // A sharedWatchdog runs a watchdog at least while any plugin has a process. A host that is killed

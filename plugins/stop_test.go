@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/dodona-project/dodona/plugins/watchdog"
+	"github.com/dodona-project/dodona/plugins/internal/watchdog"
 )
 
 // Stop takes at most five seconds, of which the watchdog may use one, even if a

@@ -9,8 +9,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/dodona-project/dodona/internal/protocol/schema"
 	"github.com/dodona-project/dodona/plugins/restrict"
-	"github.com/dodona-project/dodona/sdk/plugin/schema"
 )
 
 const (

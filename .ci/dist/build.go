@@ -33,7 +33,7 @@ func (r *release) completion(shell string) string {
 
 func (r *release) build(p platform, names []string) error {
 	env := append(os.Environ(), "GOOS="+p.os, "GOARCH="+p.arch)
-	ldflags := "-ldflags=-s -w -X " + modulePath + "/sdk/shared/buildinfo.version=v" + r.version
+	ldflags := "-ldflags=-s -w -X " + modulePath + "/internal/process/buildinfo.version=v" + r.version
 	args := []string{"build"}
 	if !r.quick {
 		env = append(env, "CGO_ENABLED=0")

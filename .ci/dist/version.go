@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	sourceVersionFile = "sdk/internal/version/version.go"
+	sourceVersionFile = "internal/process/buildinfo/version.go"
 	maxVersionLength  = 64 // built-in plugins report the version, and the host rejects longer ones
 )
 

@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/host/store/datadir"
-	"github.com/dodona-project/dodona/internal/shellword"
-	"github.com/dodona-project/dodona/internal/signingkey"
+	"github.com/dodona-project/dodona/internal/text/shellword"
 	"github.com/dodona-project/dodona/plugins/lock"
+	"github.com/dodona-project/dodona/plugins/signingkey"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/datadir"
-	"github.com/dodona-project/dodona/sdk/shared/secretfile"
+	"github.com/dodona-project/dodona/internal/text/secretfile"
 )
 
 // The host flags that init accepts and writes to the configuration.

@@ -10,10 +10,10 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/dodona-project/dodona/cmd/internal/logqueue"
-	"github.com/dodona-project/dodona/cmd/internal/logqueue/logmetric"
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/process/logqueue"
+	"github.com/dodona-project/dodona/internal/process/logqueue/logmetric"
 )
 
 const outageLogInterval = 30 * time.Second

@@ -15,14 +15,14 @@ import (
 
 	"github.com/dodona-project/dodona/builtin"
 	"github.com/dodona-project/dodona/cmd/internal/gctune"
-	"github.com/dodona-project/dodona/cmd/internal/logqueue"
 	"github.com/dodona-project/dodona/cmd/internal/pid1"
 	"github.com/dodona-project/dodona/cmd/internal/sdnotify"
 	"github.com/dodona-project/dodona/host"
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/sdk/shared/buildinfo"
-	"github.com/dodona-project/dodona/sdk/shared/units"
+	"github.com/dodona-project/dodona/internal/process/buildinfo"
+	"github.com/dodona-project/dodona/internal/process/logqueue"
+	"github.com/dodona-project/dodona/internal/text/units"
 )
 
 // Exit codes, the same for all programs.

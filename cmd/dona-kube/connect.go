@@ -14,9 +14,9 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
-	"github.com/dodona-project/dodona/internal/versionskew"
+	"github.com/dodona-project/dodona/internal/protocol/versionskew"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // connect returns the controller's name and a connection to each host, which last as long as

@@ -30,9 +30,9 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/join"
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/podends"
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/publish"
-	"github.com/dodona-project/dodona/cmd/internal/logqueue"
+	"github.com/dodona-project/dodona/internal/process/buildinfo"
+	"github.com/dodona-project/dodona/internal/process/logqueue"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/shared/buildinfo"
 )
 
 func main() { os.Exit(logqueue.Run(execute)) }

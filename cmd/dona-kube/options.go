@@ -13,7 +13,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/discovery"
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/join"
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 const usage = `Sync the pods of Kubernetes Services with the label dodona/service to Dodona.

@@ -22,9 +22,9 @@ import (
 	"github.com/dodona-project/dodona/cmd/internal/startup"
 	"github.com/dodona-project/dodona/cmd/proxy-checker/internal/session"
 	"github.com/dodona-project/dodona/cmd/proxy-checker/internal/settings"
-	"github.com/dodona-project/dodona/internal/plugintrial"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/external"
+	"github.com/dodona-project/dodona/plugins/trial"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/plugin"
 )
@@ -99,7 +99,7 @@ func newChecker(s *settings.Settings, log *slog.Logger, stderr io.Writer) (_ *ch
 	if c.pins, err = dialPins(s.CheckerID, s.Addresses, config.Credentials); err != nil {
 		return nil, err
 	}
-	c.member.Host, c.member.Cluster, c.member.Targets = c.plugins, c.pins, []plugintrial.Source{&c.probes.targets}
+	c.member.Host, c.member.Cluster, c.member.Targets = c.plugins, c.pins, []trial.Source{&c.probes.targets}
 	c.session = session.New(config)
 	return c, nil
 }

@@ -10,10 +10,10 @@ import (
 	"google.golang.org/grpc/resolver/dns"
 
 	"github.com/dodona-project/dodona/builtin"
-	"github.com/dodona-project/dodona/cmd/internal/logqueue"
 	"github.com/dodona-project/dodona/cmd/internal/pid1"
 	"github.com/dodona-project/dodona/cmd/internal/startup"
 	"github.com/dodona-project/dodona/cmd/proxy-checker/internal/settings"
+	"github.com/dodona-project/dodona/internal/process/logqueue"
 )
 
 func main() {

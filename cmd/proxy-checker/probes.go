@@ -11,10 +11,10 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/cmd/proxy-checker/internal/session"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/internal/plugintrial"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/probe"
+	"github.com/dodona-project/dodona/plugins/trial"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -29,7 +29,7 @@ const (
 type probes struct {
 	facade  *probe.Facade
 	host    *plugins.Host
-	targets plugintrial.RecentProbes
+	targets trial.RecentProbes
 
 	mu      sync.Mutex
 	ready   []*controlplanev1.ProbePlugin

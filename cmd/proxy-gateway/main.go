@@ -7,10 +7,10 @@ import (
 	"io"
 	"os"
 
-	"github.com/dodona-project/dodona/cmd/internal/logqueue"
 	"github.com/dodona-project/dodona/cmd/internal/pid1"
 	"github.com/dodona-project/dodona/cmd/internal/startup"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/settings"
+	"github.com/dodona-project/dodona/internal/process/logqueue"
 )
 
 func main() {

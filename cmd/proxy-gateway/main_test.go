@@ -13,7 +13,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/internal/startup"
 	"github.com/dodona-project/dodona/cmd/internal/startup/startuptest"
-	"github.com/dodona-project/dodona/sdk/dona/svidtest"
+	"github.com/dodona-project/dodona/internal/testing/svidtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

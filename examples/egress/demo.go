@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/backoff"
-	"github.com/dodona-project/dodona/internal/pooldemo"
+	"github.com/dodona-project/dodona/internal/process/backoff"
+	"github.com/dodona-project/dodona/internal/testing/pooldemo"
 )
 
 const (

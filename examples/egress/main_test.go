@@ -13,9 +13,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/dodona-project/dodona/host/spawn/spawntest"
-	"github.com/dodona-project/dodona/internal/pooldemo"
-	"github.com/dodona-project/dodona/internal/systest"
+	"github.com/dodona-project/dodona/internal/process/spawn/spawntest"
+	"github.com/dodona-project/dodona/internal/testing/pooldemo"
+	"github.com/dodona-project/dodona/internal/testing/systest"
 )
 
 // command prepares the demo with its own directory of programs, which the test may change.

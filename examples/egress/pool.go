@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/childproc"
+	"github.com/dodona-project/dodona/internal/process/childproc"
 )
 
 // withPool starts a "dona pool serve --json" command, calls use with the gateway's address once

@@ -5,8 +5,8 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
-	"github.com/dodona-project/dodona/host/internal/api/authz"
-	"github.com/dodona-project/dodona/host/internal/domain/access"
+	"github.com/dodona-project/dodona/host/api/authz"
+	"github.com/dodona-project/dodona/host/identity/access"
 )
 
 // accessServer serves dona.v1.Access.

@@ -5,8 +5,8 @@ import (
 
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 
-	"github.com/dodona-project/dodona/host/internal/api/admission"
-	"github.com/dodona-project/dodona/host/internal/api/authz"
+	"github.com/dodona-project/dodona/host/api/admission"
+	"github.com/dodona-project/dodona/host/api/authz"
 )
 
 // Package admission documents these types.

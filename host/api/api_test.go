@@ -29,22 +29,22 @@ import (
 
 	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/check"
 	"github.com/dodona-project/dodona/host/delivery"
 	"github.com/dodona-project/dodona/host/fsck"
+	"github.com/dodona-project/dodona/host/healthcheck"
 	"github.com/dodona-project/dodona/host/identity"
-	"github.com/dodona-project/dodona/host/internal/domain/evaluation"
-	"github.com/dodona-project/dodona/host/internal/domain/pluginpins"
-	"github.com/dodona-project/dodona/host/internal/support/alarm"
-	"github.com/dodona-project/dodona/host/loopback"
+	"github.com/dodona-project/dodona/host/internal/alarm"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/plugins/evaluation"
+	"github.com/dodona-project/dodona/host/plugins/pins"
 	"github.com/dodona-project/dodona/host/pool"
-	"github.com/dodona-project/dodona/host/refusal"
-	"github.com/dodona-project/dodona/host/rollout"
+	"github.com/dodona-project/dodona/host/release/rollout"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
+	"github.com/dodona-project/dodona/internal/process/loopback"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -65,7 +65,7 @@ type edge struct {
 	admin  donav1.HostAdminClient
 	alarms *[]string
 	feeds  *snapshot.Feeds
-	checks *check.Broker
+	checks *healthcheck.Broker
 	pool   *pool.Pool
 	issuer *identity.Issuer // nil without withIssuer
 
@@ -211,7 +211,7 @@ func newEdge(t *testing.T, options ...option) *edge {
 	stop := sync.OnceFunc(func() { close(stopping) })
 	fake := newFakePlugins()
 	metrics := prom.NewRegistry()
-	checks := check.New(check.Options{Store: st, Planes: map[string]check.Plane{service.CheckPlane: plane}, Rules: check.DefaultRules(30*time.Second, 5*time.Second), Window: o.window})
+	checks := healthcheck.New(healthcheck.Options{Store: st, Planes: map[string]healthcheck.Plane{service.CheckPlane: plane}, Rules: healthcheck.DefaultRules(30*time.Second, 5*time.Second), Window: o.window})
 	control := &api.ControlPlane{
 		Store: st, Audit: ledger, Plane: plane, Sessions: sessions, Feeds: feeds, Rollouts: rollouts, Delivery: deliveries,
 		Attester: &audit.Attester{Store: actions, Log: ledger, Signer: newSigner(t)},
@@ -235,7 +235,7 @@ func newEdge(t *testing.T, options ...option) *edge {
 		Workers: &api.WorkerControlPlane{Fleet: proxies, Stopping: stopping}, PoolAdmin: &api.PoolAdmin{Pool: proxies}, Published: proxies.Environment,
 		HostAdmin: &api.HostAdmin{HostID: "h1", Version: "test", Store: st, Actions: actions, Audit: ledger, Sessions: sessions,
 			Archive: audit.NewRetention(audit.RetainOptions{Store: st, Log: ledger, Dir: t.TempDir()}),
-			Pins: &pluginpins.Service{Store: st, Audit: ledger, HostID: "h1",
+			Pins: &pins.Service{Store: st, Audit: ledger, HostID: "h1",
 				Hosts: func(store.ReadTx, time.Duration) ([]*statev1.HostRecord, error) { return nil, nil }},
 			Plugins: fake, Alarms: new(alarm.Set).Listed, Stopping: stopping, Identities: issuer,
 			Operate: api.StoreOperations{

@@ -3,11 +3,11 @@ package api
 import (
 	"context"
 
-	"github.com/dodona-project/dodona/host/internal/domain/presence"
-	"github.com/dodona-project/dodona/host/internal/state/regions"
+	"github.com/dodona-project/dodona/host/residency/callerledger"
+	"github.com/dodona-project/dodona/host/residency/regions"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/attestindex"
-	"github.com/dodona-project/dodona/internal/residency"
+	"github.com/dodona-project/dodona/internal/protocol/attestindex"
+	"github.com/dodona-project/dodona/internal/protocol/residency"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -25,7 +25,7 @@ func (s *regionsServer) GetAttestationIndex(ctx context.Context, req *donav1.Att
 		if req.ToUnix != 0 && req.ToUnix < issuedMS/1000 {
 			endMS = req.ToUnix*1000 + 999 // the period includes its last second
 		}
-		return presence.AwaitOpenGaps(ctx, s.c.Store, endMS, issuedMS)
+		return callerledger.AwaitOpenGaps(ctx, s.c.Store, endMS, issuedMS)
 	}
 	index, signature, err := attester.SignIndex(ctx, asked, s.c.Plane.Services, indexRules)
 	if err != nil {

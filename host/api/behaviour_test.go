@@ -26,10 +26,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/api"
-	"github.com/dodona-project/dodona/host/internal/testing/testwait"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/routing/mirror"
 	"github.com/dodona-project/dodona/sdk/dona/digest"
-	"github.com/dodona-project/dodona/sdk/dona/mirror"
 )
 
 // held is an endpoint that a test holds open.

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/peer"
 
+	"github.com/dodona-project/dodona/host/api/admission"
 	"github.com/dodona-project/dodona/host/identity"
-	"github.com/dodona-project/dodona/host/internal/api/admission"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

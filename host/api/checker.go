@@ -12,13 +12,13 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/dodona-project/dodona/host/check"
+	"github.com/dodona-project/dodona/host/api/authz"
+	"github.com/dodona-project/dodona/host/healthcheck"
 	"github.com/dodona-project/dodona/host/identity"
-	"github.com/dodona-project/dodona/host/internal/api/authz"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/text/line"
 	"github.com/dodona-project/dodona/plugins/probe"
-	"github.com/dodona-project/dodona/sdk/plugin/line"
 )
 
 // checkerProtocol is the one version of the checkers' protocol.
@@ -26,9 +26,9 @@ const checkerProtocol = 1
 
 // Tasks are what checkers outside the hosts are given; a *check.Broker has them.
 type Tasks interface {
-	Register(ctx context.Context, r check.Registration) (window uint32, err error)
-	Claim(ctx context.Context, c check.Claim) (tasks []check.Task, next time.Duration, err error)
-	ReportOutside(ctx context.Context, checker string, reports []check.Report) ([]check.Receipt, error)
+	Register(ctx context.Context, r healthcheck.Registration) (window uint32, err error)
+	Claim(ctx context.Context, c healthcheck.Claim) (tasks []healthcheck.Task, next time.Duration, err error)
+	ReportOutside(ctx context.Context, checker string, reports []healthcheck.Report) ([]healthcheck.Receipt, error)
 }
 
 // CheckerControlPlane serves controlplane.v1.CheckerControlPlane: checkers outside the
@@ -45,7 +45,7 @@ type CheckerControlPlane struct {
 
 // RegisterChecker notes what a checker can do.
 func (s *CheckerControlPlane) RegisterChecker(ctx context.Context, req *controlplanev1.RegisterCheckerRequest) (*controlplanev1.RegisterCheckerResponse, error) {
-	r := check.Registration{Checker: req.CheckerId, Instance: req.InstanceId, Levels: req.Levels, Window: req.MaxInFlight, DetectsProtocol: req.DetectsProtocol}
+	r := healthcheck.Registration{Checker: req.CheckerId, Instance: req.InstanceId, Levels: req.Levels, Window: req.MaxInFlight, DetectsProtocol: req.DetectsProtocol}
 	if err := checkChecker(req.CheckerId, req.InstanceId); err != nil {
 		return nil, err
 	}
@@ -102,7 +102,7 @@ func (s *CheckerControlPlane) StreamCheckTasks(req *controlplanev1.StreamCheckTa
 	if err := authz.FromContext(stream.Context()).CheckName(identity.Checker, "checker_id", req.CheckerId); err != nil {
 		return err
 	}
-	claim := check.Claim{Checker: req.CheckerId, Instance: req.InstanceId, Levels: req.Levels, Most: int(min(req.MaxInFlight, limits.CheckWindow))}
+	claim := healthcheck.Claim{Checker: req.CheckerId, Instance: req.InstanceId, Levels: req.Levels, Most: int(min(req.MaxInFlight, limits.CheckWindow))}
 	reported, leave := s.enter(req.CheckerId)
 	defer leave()
 	for {
@@ -130,7 +130,7 @@ func (s *CheckerControlPlane) StreamCheckTasks(req *controlplanev1.StreamCheckTa
 	}
 }
 
-func task(t check.Task) *controlplanev1.CheckTask {
+func task(t healthcheck.Task) *controlplanev1.CheckTask {
 	m := &controlplanev1.CheckTask{
 		TaskId: t.Name(), LeaseToken: t.Token, Level: t.Subject().Level,
 		Deadline: timestamppb.New(t.Deadline), Timeout: durationpb.New(t.Timeout), MaxAttempts: uint32(max(t.Attempts, 1)),
@@ -193,7 +193,7 @@ func (s *CheckerControlPlane) ReportObservations(ctx context.Context, req *contr
 	if err := authz.FromContext(ctx).CheckName(identity.Checker, "checker_id", req.CheckerId); err != nil {
 		return nil, err
 	}
-	reports := make([]check.Report, len(req.Observations))
+	reports := make([]healthcheck.Report, len(req.Observations))
 	for i, o := range req.Observations {
 		reports[i] = report(o)
 	}
@@ -211,13 +211,13 @@ func (s *CheckerControlPlane) ReportObservations(ctx context.Context, req *contr
 
 // report is an observation as the broker takes it; one of a task whose name is none
 // speaks of no task.
-func report(o *controlplanev1.HealthObservation) check.Report {
-	r := check.Report{
+func report(o *controlplanev1.HealthObservation) healthcheck.Report {
+	r := healthcheck.Report{
 		Token: o.GetLeaseToken(), Result: o.GetResult(), ErrorClass: o.GetErrorClass(), Status: o.GetStatus(), Protocol: o.GetProtocol(),
 		Detail: line.Of(o.GetDetail(), probe.MaxDetail), Latency: time.Duration(o.GetLatencyMs()) * time.Millisecond,
-		Subject: check.Subject{Level: o.GetLevel(), Proxy: o.GetProxyId(), Routing: o.GetRoutingName(), URL: o.GetTargetUrl(), EgressIP: o.GetEgressIp()},
+		Subject: healthcheck.Subject{Level: o.GetLevel(), Proxy: o.GetProxyId(), Routing: o.GetRoutingName(), URL: o.GetTargetUrl(), EgressIP: o.GetEgressIp()},
 	}
-	r.Plane, r.Scope, r.ID, _ = check.ParseName(o.GetTaskId())
+	r.Plane, r.Scope, r.ID, _ = healthcheck.ParseName(o.GetTaskId())
 	return r
 }
 

@@ -9,14 +9,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/protocol"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
-	"github.com/dodona-project/dodona/host/internal/testing/testwait"
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/internal/testwait"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 const (
@@ -92,7 +92,7 @@ func TestChecker(t *testing.T) {
 	}
 	_, err = e.tasks(c, "i1").Recv()
 	refused(t, "nothing to check", err, codes.Unavailable, "nothing to check")
-	if got := reason.Of(err); got != reason.NothingToCheck {
+	if got := protocol.ReasonOf(err); got != protocol.NothingToCheck {
 		t.Errorf("an idle checker would not be ready after the reason %q", got)
 	}
 

@@ -7,11 +7,11 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/dodona-project/dodona/host/api/authz"
 	"github.com/dodona-project/dodona/host/identity"
-	"github.com/dodona-project/dodona/host/internal/api/authz"
-	"github.com/dodona-project/dodona/host/internal/domain/pluginpins"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/plugins/pins"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/lock"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -21,7 +21,7 @@ import (
 type clusterPluginServer struct {
 	donav1.UnimplementedClusterPluginsServer
 
-	pins     *pluginpins.Service
+	pins     *pins.Service
 	stopping <-chan struct{}
 }
 
@@ -93,7 +93,7 @@ func (s *clusterPluginServer) SyncPlugins(ctx context.Context, req *donav1.SyncP
 		return nil, err
 	}
 	return untilStop(ctx, s.stopping, func(ctx context.Context) (*donav1.SyncPluginsReply, error) {
-		return s.pins.SyncMember(ctx, pluginpins.CheckerPrefix+req.CheckerId, req.Report, req.Etag)
+		return s.pins.SyncMember(ctx, pins.CheckerPrefix+req.CheckerId, req.Report, req.Etag)
 	})
 }
 

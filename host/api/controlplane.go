@@ -11,23 +11,23 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/dodona-project/dodona/host/api/admission"
+	"github.com/dodona-project/dodona/host/api/authz"
+	"github.com/dodona-project/dodona/host/api/xds"
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/delivery"
 	"github.com/dodona-project/dodona/host/identity"
-	"github.com/dodona-project/dodona/host/internal/api/admission"
-	"github.com/dodona-project/dodona/host/internal/api/authz"
-	"github.com/dodona-project/dodona/host/internal/api/xds"
-	"github.com/dodona-project/dodona/host/internal/domain/evaluation"
-	"github.com/dodona-project/dodona/host/internal/domain/presence"
-	"github.com/dodona-project/dodona/host/internal/domain/reports"
-	"github.com/dodona-project/dodona/host/internal/domain/watchers"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
-	"github.com/dodona-project/dodona/host/rollout"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/plugins/evaluation"
+	"github.com/dodona-project/dodona/host/release/rollout"
+	"github.com/dodona-project/dodona/host/residency/callerledger"
 	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/service/reports"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/snapshot"
+	"github.com/dodona-project/dodona/host/snapshot/watchers"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	"github.com/dodona-project/dodona/plugins"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -48,7 +48,7 @@ type ControlPlane struct {
 	// Watchers remembers the callers that stops and drains wait for. Optional.
 	Watchers *watchers.Roster
 	// Presence records where the callers are. Optional.
-	Presence *presence.Tracker
+	Presence *callerledger.Tracker
 	// TempDir has the files of reports while they are downloaded. Empty = the system's directory.
 	TempDir string
 	// RecordLosses audits what the store has lost, if that is not done yet. Optional.
@@ -104,7 +104,7 @@ func (s *ControlPlane) WatchConfig(req *donav1.WatchConfigRequest, stream donav1
 	if err != nil {
 		return err
 	}
-	caller := presence.Client{Origin: origin, Name: client, Service: cmp.Or(reporter(ctx).Service, req.CallerService)}
+	caller := callerledger.Client{Origin: origin, Name: client, Service: cmp.Or(reporter(ctx).Service, req.CallerService)}
 	caller.Listener, caller.SendsAccount = reporter(ctx).Name(req.ListenerId), req.SendsAccount
 	caller.SilentSince = func() time.Time { return admission.SilentSince(stream.Context()) }
 	depart := s.Presence.Join(caller, req.Service, req.LastVersion)
@@ -214,7 +214,7 @@ func (s *ControlPlane) ReportStats(ctx context.Context, batch *donav1.StatsBatch
 		s.Feeds.AppliedBusy(a.Service, by.Name(batch.ReporterId), a.Version, a.RejectedReason, busyEndpoints(a))
 		if a.RejectedReason == "" {
 			s.Watchers.Confirm(a.Service, by.Name(batch.ReporterId), a.Version)
-			s.Presence.Confirm(presence.Client{Name: by.Name(batch.ReporterId)}, a.Service, a.Version)
+			s.Presence.Confirm(callerledger.Client{Name: by.Name(batch.ReporterId)}, a.Service, a.Version)
 		}
 	}
 	return ack, nil

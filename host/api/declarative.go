@@ -5,10 +5,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/internal/api/authz"
-	"github.com/dodona-project/dodona/host/internal/domain/apply"
-	"github.com/dodona-project/dodona/host/internal/state/rules"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/api/authz"
+	"github.com/dodona-project/dodona/host/apply"
+	"github.com/dodona-project/dodona/host/cluster/rules"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

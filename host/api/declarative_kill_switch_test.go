@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dodona-project/dodona/host/internal/domain/apply"
+	"github.com/dodona-project/dodona/host/apply"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

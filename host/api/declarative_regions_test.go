@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/host/internal/domain/apply"
+	"github.com/dodona-project/dodona/host/apply"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

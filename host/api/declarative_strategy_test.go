@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/host/api"
-	"github.com/dodona-project/dodona/host/internal/domain/planner"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/planner"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
-	"github.com/dodona-project/dodona/host/internal/api/authz"
+	"github.com/dodona-project/dodona/host/api/authz"
 )
 
 // DeleteService deletes a service and keeps its audit log.

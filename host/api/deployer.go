@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/dodona-project/dodona/host/internal/api/authz"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/api/authz"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

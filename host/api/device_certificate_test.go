@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/dodona-project/dodona/sdk/dona/svidtest"
+	"github.com/dodona-project/dodona/internal/testing/svidtest"
 )
 
 func keyPair(src svidtest.Source) *tls.Certificate {

@@ -15,7 +15,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/redis"
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
-	"github.com/dodona-project/dodona/proto/prototest"
+	"github.com/dodona-project/dodona/internal/testing/prototest"
 )
 
 // TestUnknownEnums: a request with a number in it that this host does not know is

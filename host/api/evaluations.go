@@ -9,10 +9,10 @@ import (
 
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"github.com/dodona-project/dodona/host/internal/domain/apply"
-	"github.com/dodona-project/dodona/host/internal/domain/evaluation"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/apply"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/plugins/evaluation"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

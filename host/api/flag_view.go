@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/dodona-project/dodona/host/internal/api/authz"
+	"github.com/dodona-project/dodona/host/api/authz"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/snapshot"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"

@@ -9,10 +9,10 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/identity"
-	"github.com/dodona-project/dodona/host/internal/domain/access"
-	"github.com/dodona-project/dodona/host/internal/domain/notify"
-	"github.com/dodona-project/dodona/host/internal/domain/pluginpins"
-	"github.com/dodona-project/dodona/host/internal/support/alarm"
+	"github.com/dodona-project/dodona/host/identity/access"
+	"github.com/dodona-project/dodona/host/internal/alarm"
+	"github.com/dodona-project/dodona/host/notify"
+	"github.com/dodona-project/dodona/host/plugins/pins"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
 )
@@ -33,9 +33,9 @@ type HostAdmin struct {
 	Stopping <-chan struct{}      // closed when streams have to end
 
 	Operate    StoreOperations
-	Identities *identity.Issuer    // nil: this host issues none, or waits for its store
-	Archive    *audit.Retention    // nil while the host waits for its store
-	Pins       *pluginpins.Service // likewise
+	Identities *identity.Issuer // nil: this host issues none, or waits for its store
+	Archive    *audit.Retention // nil while the host waits for its store
+	Pins       *pins.Service    // likewise
 
 	tokens *access.Tokens // set by NewEdge
 }

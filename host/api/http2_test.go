@@ -29,9 +29,9 @@ import (
 
 	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/identity"
-	"github.com/dodona-project/dodona/host/internal/testing/testwait"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/snapshot"
-	"github.com/dodona-project/dodona/sdk/dona/svidtest"
+	"github.com/dodona-project/dodona/internal/testing/svidtest"
 )
 
 // frames is a client that sends any frames it likes over mTLS.

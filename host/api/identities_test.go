@@ -37,9 +37,9 @@ import (
 
 	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/identity"
-	"github.com/dodona-project/dodona/host/internal/testing/testwait"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/sdk/dona/svidtest"
+	"github.com/dodona-project/dodona/internal/testing/svidtest"
 )
 
 const domain = "example.org"

@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
+	"github.com/dodona-project/dodona/host/api/authz"
 	"github.com/dodona-project/dodona/host/identity"
-	"github.com/dodona-project/dodona/host/internal/api/authz"
-	"github.com/dodona-project/dodona/host/refusal"
-	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/internal/protocol"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -17,7 +17,7 @@ func (s *HostAdmin) issuer() (*identity.Issuer, error) {
 	case s.Identities != nil:
 		return s.Identities, nil
 	case s.Sessions == nil:
-		return nil, &refusal.Error{Kind: refusal.Unavailable, Reason: "store", Cause: reason.StoreUnavailable, Text: "this host is waiting for its store (see its log or status); try another host or retry later"}
+		return nil, &refusal.Error{Kind: refusal.Unavailable, Reason: "store", Cause: protocol.StoreUnavailable, Text: "this host is waiting for its store (see its log or status); try another host or retry later"}
 	}
 	return nil, refusal.New(refusal.Precondition, "this host does not issue identities; set bootstrap.listen, for example with --bootstrap-listen 127.0.0.1:7601")
 }

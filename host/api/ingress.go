@@ -11,14 +11,14 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/api/admission"
+	"github.com/dodona-project/dodona/host/api/authz"
 	"github.com/dodona-project/dodona/host/identity"
-	"github.com/dodona-project/dodona/host/internal/api/admission"
-	"github.com/dodona-project/dodona/host/internal/api/authz"
-	"github.com/dodona-project/dodona/host/internal/domain/presence"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/residency/callerledger"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 const (
@@ -47,7 +47,7 @@ func (s *ControlPlane) WatchIngress(req *donav1.WatchIngressRequest, stream dona
 	if err := authz.FromContext(ctx).CheckName(identity.Service, "caller_service", caller); err != nil {
 		return err
 	}
-	proxy := presence.Client{Origin: originOf(ctx, req.CallerRegion), Kind: presence.Ingress, Service: caller}
+	proxy := callerledger.Client{Origin: originOf(ctx, req.CallerRegion), Kind: callerledger.Ingress, Service: caller}
 	defer s.Presence.Join(proxy, "", 0)(true)
 	feed := s.ingress.join(s.Store, s.Plane)
 	defer func() {

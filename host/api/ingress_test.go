@@ -6,8 +6,8 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/dodona-project/dodona/internal/testing/svidtest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/svidtest"
 )
 
 // watchIngress returns a function that requires the next message to list these hosts.

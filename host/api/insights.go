@@ -8,12 +8,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/host/api/authz"
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/internal/api/authz"
-	"github.com/dodona-project/dodona/host/internal/state/rollouts"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -131,7 +131,7 @@ func (s *insightsServer) GetEvidence(ctx context.Context, req *donav1.GetEvidenc
 		return &donav1.GetEvidenceReply{Data: data}, err
 	}
 	viewErr := s.c.Store.View(ctx, func(tx store.ReadTx) (err error) {
-		data, err = rollouts.NewestEvidence(tx, req.Service, req.Sha256)
+		data, err = records.NewestEvidence(tx, req.Service, req.Sha256)
 		return err
 	})
 	if viewErr != nil || data != nil {

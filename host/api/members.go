@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/dodona-project/dodona/host/api/authz"
 	"github.com/dodona-project/dodona/host/identity"
-	"github.com/dodona-project/dodona/host/internal/api/authz"
-	"github.com/dodona-project/dodona/host/internal/domain/members"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/pool/members"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 

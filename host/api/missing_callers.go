@@ -3,7 +3,7 @@ package api
 import (
 	"context"
 
-	"github.com/dodona-project/dodona/host/internal/domain/presence"
+	"github.com/dodona-project/dodona/host/residency/callerledger"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -16,7 +16,7 @@ type callersServer struct {
 
 func (s *callersServer) ListMissingCallers(ctx context.Context, req *donav1.ListMissingCallersRequest) (reply *donav1.ListMissingCallersReply, err error) {
 	err = s.c.Store.View(ctx, func(tx store.ReadTx) (err error) {
-		reply, err = presence.ListMissing(tx, req)
+		reply, err = callerledger.ListMissing(tx, req)
 		return err
 	})
 	return reply, err
@@ -32,7 +32,7 @@ func (s *callersServer) ListMissingPods(ctx context.Context, req *donav1.ListMis
 	}
 	reply := new(donav1.ListMissingPodsReply)
 	return reply, s.c.Store.View(ctx, func(tx store.ReadTx) (err error) {
-		reply.Pods, err = presence.ListMissingPods(tx)
+		reply.Pods, err = callerledger.ListMissingPods(tx)
 		return err
 	})
 }

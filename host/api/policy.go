@@ -9,8 +9,8 @@ import (
 	reflectionv1 "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	reflectionv1alpha "google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
 
-	"github.com/dodona-project/dodona/host/internal/api/admission"
-	"github.com/dodona-project/dodona/host/internal/api/authz"
+	"github.com/dodona-project/dodona/host/api/admission"
+	"github.com/dodona-project/dodona/host/api/authz"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )

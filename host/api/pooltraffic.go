@@ -3,13 +3,13 @@ package api
 import (
 	"context"
 
-	"github.com/dodona-project/dodona/host/internal/domain/pooltotals"
+	"github.com/dodona-project/dodona/host/pool/totals"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 
 // totalsOf returns the totals of a Fleet or Reserve, or nil if it keeps none.
-func totalsOf(pool any) *pooltotals.Totals {
-	if p, ok := pool.(interface{ Totals() *pooltotals.Totals }); ok {
+func totalsOf(pool any) *totals.Totals {
+	if p, ok := pool.(interface{ Totals() *totals.Totals }); ok {
 		return p.Totals()
 	}
 	return nil
@@ -17,7 +17,7 @@ func totalsOf(pool any) *pooltotals.Totals {
 
 type poolTrafficServer struct {
 	controlplanev1.UnimplementedPoolTrafficServer
-	totals *pooltotals.Totals
+	totals *totals.Totals
 }
 
 // newPoolTrafficServer accepts nil, for a host that waits for its store.

@@ -5,11 +5,11 @@ import (
 	"context"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/internal/domain/pages"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/release/pages"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/preview"
+	"github.com/dodona-project/dodona/internal/protocol/preview"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

@@ -3,7 +3,7 @@ package api
 import (
 	"slices"
 
-	"github.com/dodona-project/dodona/host/internal/api/admission"
+	"github.com/dodona-project/dodona/host/api/admission"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )

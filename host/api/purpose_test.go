@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/dodona-project/dodona/host/internal/api/admission"
+	"github.com/dodona-project/dodona/host/api/admission"
 )
 
 // The name of a method must agree with the purpose that its roles imply.

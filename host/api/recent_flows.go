@@ -6,12 +6,12 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/audit/residencyreport"
-	"github.com/dodona-project/dodona/host/internal/domain/presence"
-	"github.com/dodona-project/dodona/host/internal/state/regions"
+	"github.com/dodona-project/dodona/host/residency/callerledger"
+	"github.com/dodona-project/dodona/host/residency/regions"
+	"github.com/dodona-project/dodona/host/residency/residencyreport"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/attestindex"
-	"github.com/dodona-project/dodona/internal/residency"
+	"github.com/dodona-project/dodona/internal/protocol/attestindex"
+	"github.com/dodona-project/dodona/internal/protocol/residency"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/attest"
 )
@@ -57,13 +57,13 @@ func (s *regionsServer) ListRecentFlows(ctx context.Context, _ *donav1.ListRecen
 // reportedThrough returns the time up to which the callers have reported, and the gaps of those that
 // have not. Where a fetch would wait for a caller to report or reconnect, the period ends earlier.
 func reportedThrough(tx store.ReadTx) (endMS int64, open []residency.Gap, err error) {
-	ledger, err := presence.ReadLedger(tx)
+	ledger, err := callerledger.ReadLedger(tx)
 	if err != nil {
 		return 0, nil, err
 	}
 	endMS = ledger.ReportedThrough() - 1
 	open, err = ledger.OpenGaps(tx, endMS)
-	overdueMS := tx.Now().Add(-presence.MaxWait).UnixMilli()
+	overdueMS := tx.Now().Add(-callerledger.MaxWait).UnixMilli()
 	for _, g := range open {
 		if g.FromMS > overdueMS {
 			endMS = min(endMS, g.FromMS-1)

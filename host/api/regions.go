@@ -7,9 +7,9 @@ import (
 
 	"google.golang.org/grpc/peer"
 
-	"github.com/dodona-project/dodona/host/internal/domain/boundaries"
-	"github.com/dodona-project/dodona/host/internal/domain/presence"
-	"github.com/dodona-project/dodona/host/internal/state/regions"
+	"github.com/dodona-project/dodona/host/residency/boundaries"
+	"github.com/dodona-project/dodona/host/residency/callerledger"
+	"github.com/dodona-project/dodona/host/residency/regions"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -46,14 +46,14 @@ func (s *regionsServer) ListRegions(ctx context.Context, _ *donav1.ListRegionsRe
 }
 
 // originOf combines the region that a caller declares with the address of its connection.
-func originOf(ctx context.Context, region string) presence.Origin {
+func originOf(ctx context.Context, region string) callerledger.Origin {
 	var ip netip.Addr
 	if p, found := peer.FromContext(ctx); found {
 		if address, isTCP := p.Addr.(*net.TCPAddr); isTCP {
 			ip = address.AddrPort().Addr().Unmap().WithZone("")
 		}
 	}
-	return presence.Origin{Region: region, IP: ip}
+	return callerledger.Origin{Region: region, IP: ip}
 }
 
 // exclusion returns why a registering endpoint will get no traffic, or "". A failure to read the

@@ -1,7 +1,7 @@
 package api
 
 import (
-	"github.com/dodona-project/dodona/host/audit/residencyreport"
+	"github.com/dodona-project/dodona/host/residency/residencyreport"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/audit/attestset"
-	"github.com/dodona-project/dodona/host/audit/residencyreport"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
-	"github.com/dodona-project/dodona/internal/attestindex"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/residency/attestset"
+	"github.com/dodona-project/dodona/host/residency/residencyreport"
+	"github.com/dodona-project/dodona/internal/protocol/attestindex"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/attest"
 )

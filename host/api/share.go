@@ -10,13 +10,13 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
+	"github.com/dodona-project/dodona/host/api/authz"
 	"github.com/dodona-project/dodona/host/identity"
-	"github.com/dodona-project/dodona/host/internal/api/authz"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // SetSharedService says who may watch a service, or that everyone may again.
@@ -28,7 +28,7 @@ const sharingRetry = time.Second
 
 // errNotShared does not say whether the service exists.
 var errNotShared = &refusal.Error{
-	Kind: refusal.Denied, Cause: reason.NotShared,
+	Kind: refusal.Denied, Cause: protocol.NotShared,
 	Text: "this service is not shared with the caller in its region; an operator can grant access with dona share set",
 }
 

@@ -25,10 +25,10 @@ import (
 
 	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/identity"
-	"github.com/dodona-project/dodona/host/internal/domain/access"
+	"github.com/dodona-project/dodona/host/identity/access"
 	"github.com/dodona-project/dodona/host/pool/rest"
+	"github.com/dodona-project/dodona/internal/testing/svidtest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/svidtest"
 )
 
 const (

@@ -10,14 +10,14 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/dodona-project/dodona/host/internal/api/authz"
-	"github.com/dodona-project/dodona/host/internal/domain/callers"
-	"github.com/dodona-project/dodona/host/internal/domain/presence"
-	"github.com/dodona-project/dodona/host/internal/state/regions"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/api/authz"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/release/callerhealth"
+	"github.com/dodona-project/dodona/host/residency/callerledger"
+	"github.com/dodona-project/dodona/host/residency/regions"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -87,7 +87,7 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 			return err
 		}
 		reply.Config, reply.Warnings = withoutCookieKey(built.Config), append(built.Warnings(reply.Stats), checkWarnings...)
-		callerWarnings, err := presence.Warnings(tx, name)
+		callerWarnings, err := callerledger.Warnings(tx, name)
 		if err != nil {
 			return err
 		}
@@ -95,7 +95,7 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 		if err := s.Plane.AddVariantStatus(tx, built, reply); err != nil {
 			return err
 		}
-		reply.Health, err = callers.Explain(tx, s.Plane, reply)
+		reply.Health, err = callerhealth.Explain(tx, s.Plane, reply)
 		return err
 	})
 	if err != nil {

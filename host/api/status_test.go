@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/internal/testing/testwait"
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/internal/testwait"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // TestStatusStream: a status comes at once, then whenever it changed and only then;

@@ -13,11 +13,11 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
+	"github.com/dodona-project/dodona/host/api/rpcstatus"
 	"github.com/dodona-project/dodona/host/fsck"
-	"github.com/dodona-project/dodona/host/internal/api/rpcstatus"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
-	"github.com/dodona-project/dodona/host/rollout"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/release/rollout"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // StoreOperations is what an operator can do with a host's store, besides reading

@@ -11,12 +11,12 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/dodona-project/dodona/host/api/authz"
 	"github.com/dodona-project/dodona/host/identity"
-	"github.com/dodona-project/dodona/host/internal/api/authz"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/cadence"
+	"github.com/dodona-project/dodona/internal/process/polling"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -124,7 +124,7 @@ func (s *variantsServer) poll(joins <-chan struct{}) {
 		service, rest, _ := strings.Cut(strings.TrimPrefix(key, "svc/"), "/")
 		return service, rest == "head" || rest == "rollout" || rest == "variants" || rest == "template" || rest == "crashes"
 	})
-	pace := cadence.Poller{Interval: variantPoll, Changes: s.c.Store.Watch(ctx, "svc/")}
+	pace := polling.Poller{Interval: variantPoll, Changes: s.c.Store.Watch(ctx, "svc/")}
 	for {
 		services, all := changes.Take()
 		due, watched := s.due(services, all)

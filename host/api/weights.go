@@ -5,7 +5,7 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/store"
 )
 

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // fleetRow is a request of a worker or an operator of the egress plane that is refused.

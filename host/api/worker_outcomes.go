@@ -5,8 +5,8 @@ import (
 	"errors"
 	"io"
 
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 

@@ -19,15 +19,15 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/dodona-project/dodona/host/api/admission"
+	"github.com/dodona-project/dodona/host/api/authz"
+	"github.com/dodona-project/dodona/host/api/xds"
 	"github.com/dodona-project/dodona/host/identity"
-	"github.com/dodona-project/dodona/host/internal/api/admission"
-	"github.com/dodona-project/dodona/host/internal/api/authz"
-	"github.com/dodona-project/dodona/host/internal/api/xds"
-	"github.com/dodona-project/dodona/host/internal/domain/presence"
-	"github.com/dodona-project/dodona/host/internal/domain/reports"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/residency/callerledger"
 	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/service/reports"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -106,7 +106,7 @@ func (s *ControlPlane) serveADS(ctx context.Context, stream grpc.ServerStream) e
 	}
 	caller, region := first.Node.Cluster, first.Node.Locality.GetRegion()
 	origin := originOf(ctx, region)
-	client := presence.Client{Origin: origin, Kind: presence.XDS, Name: first.Node.Id, Service: xdsService(ctx, first.Node)}
+	client := callerledger.Client{Origin: origin, Kind: callerledger.XDS, Name: first.Node.Id, Service: xdsService(ctx, first.Node)}
 	client.SilentSince = func() time.Time { return admission.SilentSince(ctx) }
 	return s.xds.Serve(ctx, xds.Client{
 		Presence: s.Presence, Caller: client,

@@ -12,10 +12,10 @@ import (
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/residency"
+	"github.com/dodona-project/dodona/internal/protocol/residency"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	"github.com/dodona-project/dodona/sdk/attest"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/residency"
+	"github.com/dodona-project/dodona/internal/protocol/residency"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 

@@ -18,9 +18,9 @@ import (
 
 	"github.com/klauspost/compress/gzip"
 
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/internal/text/atomicfile"
 	"github.com/dodona-project/dodona/sdk/attest"
-	"github.com/dodona-project/dodona/sdk/shared/atomicfile"
 )
 
 const (

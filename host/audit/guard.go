@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/dodona-project/dodona/host/internal/state/replication"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/replication"
 )
 
 // Wait is how long a control action waits for its entry to be durable, unless its

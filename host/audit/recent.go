@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/residency"
+	"github.com/dodona-project/dodona/internal/protocol/residency"
 	"github.com/dodona-project/dodona/sdk/attest"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/backoff"
+	"github.com/dodona-project/dodona/internal/process/backoff"
 	"github.com/dodona-project/dodona/sdk/attest"
 )
 

@@ -10,7 +10,7 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/residency"
+	"github.com/dodona-project/dodona/internal/protocol/residency"
 )
 
 func cursorKey(chain string) string { return "audit/" + chain + "/summed" }

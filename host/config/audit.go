@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/dodona-project/dodona/sdk/shared/units"
+	"github.com/dodona-project/dodona/internal/text/units"
 )
 
 // auditSettings limit the growth of the audit log and connect the hosts' archives.

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/sdk/shared/units"
-	"github.com/dodona-project/dodona/sdk/shared/yamldoc"
+	"github.com/dodona-project/dodona/internal/text/units"
+	"github.com/dodona-project/dodona/internal/text/yamldoc"
 )
 
 const chartSettings = "../../examples/deploy/helm/dodona/host-settings.txt"

@@ -19,10 +19,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/dodona-project/dodona/host/internal/support/redistarget"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/internal/signingkey"
+	"github.com/dodona-project/dodona/host/store/redistarget"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	"github.com/dodona-project/dodona/plugins/lock"
+	"github.com/dodona-project/dodona/plugins/signingkey"
 )
 
 // Config is a checked configuration.

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/sdk/shared/units"
+	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/text/units"
 )
 
 // ControlPlane is what the host lets its callers send and hold, workers and checkers

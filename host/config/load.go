@@ -10,9 +10,9 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/dodona-project/dodona/host/config/strict"
-	"github.com/dodona-project/dodona/sdk/shared/units"
-	"github.com/dodona-project/dodona/sdk/shared/yamldoc"
+	"github.com/dodona-project/dodona/internal/spec/strict"
+	"github.com/dodona-project/dodona/internal/text/units"
+	"github.com/dodona-project/dodona/internal/text/yamldoc"
 )
 
 const maxDepth = 8

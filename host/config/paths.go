@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dodona-project/dodona/host/config/strict"
-	"github.com/dodona-project/dodona/sdk/shared/secretfile"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
+	"github.com/dodona-project/dodona/internal/spec/strict"
+	"github.com/dodona-project/dodona/internal/text/secretfile"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 )
 
 var pathVariable = regexp.MustCompile(`^~[^/]*|^\$[A-Za-z_]\w*|\$\{[^}]*\}?`)

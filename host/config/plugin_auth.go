@@ -3,7 +3,7 @@ package config
 import (
 	"slices"
 
-	"github.com/dodona-project/dodona/host/config/strict"
+	"github.com/dodona-project/dodona/internal/spec/strict"
 )
 
 // PluginSigV4 holds the AWS Signature Version 4 settings of a PluginServer.

@@ -10,10 +10,10 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/dodona-project/dodona/host/config/strict"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/sdk/shared/secretfile"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
+	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/strict"
+	"github.com/dodona-project/dodona/internal/text/secretfile"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/host/internal/support/redistarget"
-	"github.com/dodona-project/dodona/sdk/shared/units"
+	"github.com/dodona-project/dodona/host/store/redistarget"
+	"github.com/dodona-project/dodona/internal/text/units"
 )
 
 func loopback(listen string) bool {

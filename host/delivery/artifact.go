@@ -13,10 +13,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/internal/domain/processes"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 func checkArtifact(req *donav1.RegisterArtifactRequest) error {
@@ -200,7 +200,7 @@ func (c *Controller) CreateRelease(ctx context.Context, actor string, req *donav
 		if err != nil {
 			return err
 		}
-		if err := store.Save(tx, releaseKey(service, n), &statev1.ReleaseState{Release: release, Older: processes.Record(instances, tx.Now())}); err != nil {
+		if err := store.Save(tx, releaseKey(service, n), &statev1.ReleaseState{Release: release, Older: records.RecordProcesses(instances, tx.Now())}); err != nil {
 			return err
 		}
 		if err := tx.IndexPut(releaseIndex(service), strconv.FormatUint(n, 10), n); err != nil {

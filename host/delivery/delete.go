@@ -11,10 +11,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/internal/state/purge"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // deleteBatch is how many releases or artifacts one transaction deletes.
@@ -72,9 +71,9 @@ func (c *Controller) deleteSome(tx store.Tx, svc string, admin bool) (complete b
 		return false, err
 	}
 	artifacts := 0
-	releases, err := purge.Index(tx, releaseIndex(svc), releaseIndex(svc)+"/", deleteBatch)
+	releases, err := store.PurgeIndex(tx, releaseIndex(svc), releaseIndex(svc)+"/", deleteBatch)
 	if err == nil && releases < deleteBatch { // no release may outlive its artifact
-		artifacts, err = purge.Index(tx, artifactIndex(svc), artifactKey(svc, ""), deleteBatch)
+		artifacts, err = store.PurgeIndex(tx, artifactIndex(svc), artifactKey(svc, ""), deleteBatch)
 	}
 	if err != nil {
 		return false, err
@@ -82,7 +81,7 @@ func (c *Controller) deleteSome(tx store.Tx, svc string, admin bool) (complete b
 	if max(releases, artifacts) == deleteBatch {
 		return false, c.uncount(tx, svc, releases, artifacts)
 	}
-	if _, err := purge.Index(tx, deploymentIndex(svc), deploymentKey(svc, ""), 0); err != nil {
+	if _, err := store.PurgeIndex(tx, deploymentIndex(svc), deploymentKey(svc, ""), 0); err != nil {
 		return false, err
 	}
 	if err := tx.Delete(totalsKey(svc)); err != nil {
@@ -120,7 +119,7 @@ func (c *Controller) DeleteRelease(ctx context.Context, actor string, req *donav
 		if d.GetSpec().GetReleaseId() == id {
 			return refusal.New(refusal.Precondition, "release %s is in use by the active deployment %s", id, d.GetId())
 		}
-		if err := purge.Member(tx, releaseIndex(svc), releaseIndex(svc)+"/", member); err != nil {
+		if err := store.PurgeMember(tx, releaseIndex(svc), releaseIndex(svc)+"/", member); err != nil {
 			return err
 		}
 		if err := c.uncount(tx, svc, 1, 0); err != nil {
@@ -161,7 +160,7 @@ func (c *Controller) DeleteArtifact(ctx context.Context, actor string, req *dona
 		if _, err := checkUnused(tx, svc, id, from, store.MaxScan); err != nil {
 			return err
 		}
-		if err := purge.Member(tx, artifactIndex(svc), artifactKey(svc, ""), version); err != nil {
+		if err := store.PurgeMember(tx, artifactIndex(svc), artifactKey(svc, ""), version); err != nil {
 			return err
 		}
 		return c.o.Audit.Append(tx, svc, audit.Entry{Kind: "artifact.delete", Actor: actor, Detail: map[string]string{

@@ -10,9 +10,9 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
-	"github.com/dodona-project/dodona/host/internal/domain/coverage"
-	"github.com/dodona-project/dodona/host/internal/domain/planner"
-	"github.com/dodona-project/dodona/host/internal/domain/processes"
+	"github.com/dodona-project/dodona/host/planner"
+	"github.com/dodona-project/dodona/host/release/records"
+	"github.com/dodona-project/dodona/host/residency/coverage"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -133,7 +133,7 @@ func (c *Controller) otherReleaseEndpoints(tx store.ReadTx, d *statev1.Deploymen
 			if e.GetReleaseId() != d.GetSpec().GetReleaseId() {
 				n++
 			}
-		case processes.Contains(d.GetLeftovers(), e):
+		case records.HasProcess(d.GetLeftovers(), e):
 			n++
 		}
 	}
@@ -160,11 +160,11 @@ func (c *Controller) leftovers(tx store.ReadTx, release *donav1.Release) (*state
 	// Without a list of processes, only the second of the release's creation is known.
 	createdMS := cmp.Or(record.Older.GetRegisteredByMs(), release.GetCreatedUnix()*1000+999)
 	if createdMS <= history[i].GetCreatedMs() {
-		return processes.Record(instances, tx.Now()), cmp.Or(err, loadErr)
+		return records.RecordProcesses(instances, tx.Now()), cmp.Or(err, loadErr)
 	}
 	// The release is the variant's next one, so the processes that started after it run it.
 	older := slices.DeleteFunc(instances, func(e *statev1.EndpointState) bool { return e.GetRegisteredMs() > createdMS })
-	return cmp.Or(record.Older, processes.Record(older, time.UnixMilli(createdMS))), cmp.Or(err, loadErr)
+	return cmp.Or(record.Older, records.RecordProcesses(older, time.UnixMilli(createdMS))), cmp.Or(err, loadErr)
 }
 
 // sameBuild reports whether the release with that ID has the same artifact and configuration

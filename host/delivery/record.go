@@ -13,8 +13,8 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // liveIndex lists the services with a live deployment, by the time it began. A

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/release/verdict"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

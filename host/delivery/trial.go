@@ -6,8 +6,8 @@ import (
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
-	"github.com/dodona-project/dodona/host/internal/domain/calls"
-	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/release/callcounts"
+	"github.com/dodona-project/dodona/host/release/verdict"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -42,9 +42,9 @@ func (c *Controller) addTrial(tx store.ReadTx, s *scene) error {
 	first := verdict.FirstRequests{Since: switched.Unix(), Watched: s.state.waitedBy(s.now)}
 	var errs [5]error // continuing after a cache miss lets a remote store batch the reads
 	var endpoints, standbyEndpoints int
-	first.Window, errs[0] = calls.LoadWindow(tx, service, variant)
-	first.Replaced, errs[1] = calls.LoadWindow(tx, service, e.Holder)
-	first.Usual, errs[2] = calls.Usual(tx, service, e.Holder)
+	first.Window, errs[0] = callcounts.LoadWindow(tx, service, variant)
+	first.Replaced, errs[1] = callcounts.LoadWindow(tx, service, e.Holder)
+	first.Usual, errs[2] = callcounts.Usual(tx, service, e.Holder)
 	endpoints, errs[3] = c.o.Plane.LegalEndpoints(tx, service, variant)
 	standbyEndpoints, errs[4] = c.o.Plane.LegalEndpoints(tx, service, e.Holder)
 	first.LacksEndpoint = endpoints == 0

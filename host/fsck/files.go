@@ -1,7 +1,7 @@
 package fsck
 
 import (
-	"github.com/dodona-project/dodona/host/internal/domain/apply"
+	"github.com/dodona-project/dodona/host/apply"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

@@ -11,9 +11,9 @@ import (
 	"fmt"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/internal/domain/pluginpins"
-	"github.com/dodona-project/dodona/host/internal/state/regions"
+	"github.com/dodona-project/dodona/host/plugins/pins"
 	"github.com/dodona-project/dodona/host/pool"
+	"github.com/dodona-project/dodona/host/residency/regions"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -80,12 +80,12 @@ func Run(ctx context.Context, st store.Store, trustDomain string) (Report, error
 	if err := r.regions(ctx, st); err != nil {
 		return r, fmt.Errorf("regions: %w", err)
 	}
-	var pins []*donav1.PluginPin
+	var pinned []*donav1.PluginPin
 	var problems []string
-	if err := st.View(ctx, func(tx store.ReadTx) (err error) { pins, problems, err = pluginpins.Load(tx); return err }); err != nil {
+	if err := st.View(ctx, func(tx store.ReadTx) (err error) { pinned, problems, err = pins.Load(tx); return err }); err != nil {
 		return r, fmt.Errorf("cluster plugins: %w", err)
 	}
-	r.Records += len(pins)
+	r.Records += len(pinned)
 	for _, p := range problems {
 		r.problem("%s", p)
 	}

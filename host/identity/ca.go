@@ -17,14 +17,14 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/dodona-project/dodona/host/refusal"
-	"github.com/dodona-project/dodona/sdk/shared/svidinfo"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/internal/svid"
 )
 
 const (
 	caLife = 10 * 365 * 24 * time.Hour
 
-	backdate = svidinfo.Backdate
+	backdate = svid.Backdate
 	// caBackdate keeps a new CA valid when a clock that was in the wrong time zone is corrected.
 	caBackdate = 24 * time.Hour
 
@@ -232,7 +232,7 @@ func (ca *CA) sign(id ID, key crypto.PublicKey, now time.Time, ttl, least time.D
 	}
 	leaf := &x509.Certificate{
 		SerialNumber:          serial,
-		Subject:               pkix.Name{Organization: []string{svidinfo.Organization}, OrganizationalUnit: o.units, CommonName: o.commonName},
+		Subject:               pkix.Name{Organization: []string{svid.Organization}, OrganizationalUnit: o.units, CommonName: o.commonName},
 		URIs:                  []*url.URL{{Scheme: "spiffe", Host: id.TrustDomain, Path: "/" + id.Path()}},
 		NotBefore:             now.Add(-backdate),
 		NotAfter:              end,

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 

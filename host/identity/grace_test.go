@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/identity"
-	"github.com/dodona-project/dodona/host/internal/testing/testwait"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 )
 
 // withClock returns a function that sets how far the issuer's clock is ahead.

@@ -21,7 +21,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/identity"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 )
 
 // TestLeaf: what an SVID says, for each kind of identity and of key, and that go-spiffe

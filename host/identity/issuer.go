@@ -26,11 +26,10 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/sdk/shared/serviceaccount"
-	"github.com/dodona-project/dodona/sdk/shared/svidinfo"
+	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/svid"
 )
 
 // Options of an Issuer.
@@ -201,7 +200,7 @@ func (i *Issuer) Renew(ctx context.Context, caller ID, req Request) (*SVID, erro
 }
 
 func (i *Issuer) renew(ctx context.Context, caller ID, req Request, via string) (*SVID, error) {
-	if serviceaccount.Issued(req.Current) {
+	if svid.IssuedForServiceAccount(req.Current) {
 		return nil, refusal.New(refusal.Denied, "this SVID was issued for a service account token and cannot be renewed; present a current token with dona svid agent or dona svid issue")
 	}
 	if req.Service != "" || req.Path != "" {
@@ -320,11 +319,11 @@ func (i *Issuer) sign(v *view, req issuance) (*SVID, *Leaf, error) {
 	if req.own {
 		options.sans = i.o.HostSANs
 		if port := i.bootstrapPort.Load(); port != 0 {
-			options.units = []string{svidinfo.BootstrapUnit(int(port))}
+			options.units = []string{svid.BootstrapUnit(int(port))}
 		}
 	}
 	if req.account != nil {
-		options.commonName = serviceaccount.CommonName
+		options.commonName = svid.ServiceAccountName
 	}
 	now := i.o.Wall()
 	leaf, err := v.signer.sign(req.id, req.csr.Key, now, i.lifetime(req, v.signer, now), i.o.MinTTL, options)

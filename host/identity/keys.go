@@ -10,8 +10,8 @@ import (
 
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/datadir"
-	"github.com/dodona-project/dodona/sdk/shared/secretfile"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
+	"github.com/dodona-project/dodona/internal/text/secretfile"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 )
 
 // keyDir is the directory of a host's authorities: each is one file with its

@@ -12,8 +12,8 @@ import (
 
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/datadir"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // Each host keeps a copy of the CA record in its data directory. When the store is erased or

@@ -12,9 +12,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/internal/state/rules"
+	"github.com/dodona-project/dodona/host/cluster/rules"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/revocation"
+	"github.com/dodona-project/dodona/internal/svid"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -133,7 +133,7 @@ func parseRevocation(record store.Record) *statev1.Revocation {
 func inForce(r *statev1.Revocation) bool { return r != nil && !r.GetReinstated() }
 
 func earliestNotBefore(r *statev1.Revocation) time.Time {
-	return revocation.EarliestNotBefore(r.GetCutoffUnix())
+	return svid.EarliestNotBefore(r.GetCutoffUnix())
 }
 
 // revokesCertificate accepts a nil leaf, for which only the ID is checked.
@@ -141,7 +141,7 @@ func revokesCertificate(r *statev1.Revocation, leaf *x509.Certificate) bool {
 	if !r.GetReinstated() || leaf == nil {
 		return inForce(r)
 	}
-	return revocation.IssuedBefore(leaf, r.GetCutoffUnix())
+	return svid.IssuedBefore(leaf, r.GetCutoffUnix())
 }
 
 // revokesToken applies the revocation of a token's identity or of its creator.

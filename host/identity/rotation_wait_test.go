@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/identity"
-	"github.com/dodona-project/dodona/host/internal/testing/testwait"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 )
 
 func TestActivationWaitsOneLifetime(t *testing.T) {

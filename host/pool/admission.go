@@ -9,7 +9,7 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/check"
+	"github.com/dodona-project/dodona/host/healthcheck"
 	"github.com/dodona-project/dodona/host/pool/health"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
@@ -25,7 +25,7 @@ type admission struct {
 }
 
 // reduce applies an observation to a copy of p.
-func (a admission) reduce(r check.Rules, p health.Proxy, s health.Seen) health.Proxy {
+func (a admission) reduce(r healthcheck.Rules, p health.Proxy, s health.Seen) health.Proxy {
 	p.Health = proto.CloneOf(p.Health)
 	if p.State == ownership.New {
 		p.Health.Unadmitted, p.Health.NoHandshake = true, p.Health.NoHandshake || !p.Health.Unadmitted

@@ -9,7 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/dodona-project/dodona/host/check"
+	"github.com/dodona-project/dodona/host/healthcheck"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -43,7 +43,7 @@ func onEmbedded(t *testing.T, document string, n int, edit ...func(*pool.Options
 }
 
 // during runs the checks that become due within d, and calls each after every round.
-func (c *clinic) during(d time.Duration, says func(check.Task) verdict, each ...func()) {
+func (c *clinic) during(d time.Duration, says func(healthcheck.Task) verdict, each ...func()) {
 	c.t.Helper()
 	for range d / (10 * time.Second) {
 		c.round("one", says)
@@ -56,8 +56,8 @@ func (c *clinic) during(d time.Duration, says func(check.Task) verdict, each ...
 }
 
 // failing fails a level for some proxies, or for all if none is named.
-func failing(level controlplanev1.CheckLevel, ids ...string) func(check.Task) verdict {
-	return func(task check.Task) verdict {
+func failing(level controlplanev1.CheckLevel, ids ...string) func(healthcheck.Task) verdict {
+	return func(task healthcheck.Task) verdict {
 		if task.Level == level && (len(ids) == 0 || slices.Contains(ids, task.Proxy.ProxyId)) {
 			return bad
 		}
@@ -90,7 +90,7 @@ func (c *clinic) upstream() *controlplanev1.UpstreamAvailability {
 
 func TestURLCheckPrecedesFirstUse(t *testing.T) {
 	c, ids := onEmbedded(t, admissionDocument("", checkedRouting), 4)
-	c.during(time.Minute, func(task check.Task) verdict {
+	c.during(time.Minute, func(task healthcheck.Task) verdict {
 		if task.Level == aim {
 			return none
 		}
@@ -160,7 +160,7 @@ func TestURLCheckIsEnough(t *testing.T) {
 		if s, u := c.proxy(ids[0]), c.upstream(); s.LastError != "" || u.Brake {
 			t.Errorf("%q: the error is %q, and mass-failure protection is %v", checks, s.LastError, u.Brake)
 		}
-		c.during(2*time.Minute, func(task check.Task) verdict {
+		c.during(2*time.Minute, func(task healthcheck.Task) verdict {
 			if task.Level == basic || task.Proxy.ProxyId == ids[0] {
 				return bad
 			}
@@ -180,7 +180,7 @@ func TestDeadCheckSiteBlamesNoProxy(t *testing.T) {
 			c.wantServing("site", 5)()
 			c.wantStates(level.String(), census{ownership.Available: 5, ownership.Unhealthy: 1})
 		}
-		down := func(task check.Task) verdict {
+		down := func(task healthcheck.Task) verdict {
 			if task.Level == level || task.Level == aim && task.Proxy.ProxyId == ids[0] {
 				return bad
 			}
@@ -247,7 +247,7 @@ func TestProxyTasksCarryTheirSettings(t *testing.T) {
 	}
 
 	c, _ = onEmbedded(t, admissionDocument("probe: mine", routing), 2)
-	tasks, _, err := c.brokers[0].Claim(c.ctx, check.Claim{Checker: check.InsidePrefix + "h", Most: 10, Scope: 10})
+	tasks, _, err := c.brokers[0].Claim(c.ctx, healthcheck.Claim{Checker: healthcheck.InsidePrefix + "h", Most: 10, Scope: 10})
 	if c.must(err); len(tasks) != 2 || tasks[0].Level != basic || tasks[1].Level != basic {
 		t.Errorf("a probe that may ignore expectBody got %v", tasks)
 	}
@@ -257,7 +257,7 @@ func TestHostRunsAnUpstreamsFullConcurrency(t *testing.T) {
 	for checks, want := range map[string]int{"maxInFlight: 10000": 512, "maxInFlight: 100": 100, "maxInFlight: 100, probe: mine": 64} {
 		c, _ := onEmbedded(t, admissionDocument(checks, plainRouting), 600)
 		c.clock.advance(time.Minute) // the external checker is gone
-		tasks, _, err := c.brokers[0].Claim(c.ctx, check.Claim{Checker: check.InsidePrefix + "h", Most: 1024, Scope: 64})
+		tasks, _, err := c.brokers[0].Claim(c.ctx, healthcheck.Claim{Checker: healthcheck.InsidePrefix + "h", Most: 1024, Scope: 64})
 		if c.must(err); len(tasks) != want {
 			t.Errorf("%s: %d checks, want %d", checks, len(tasks), want)
 		}

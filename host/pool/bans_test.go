@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 

@@ -15,12 +15,12 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/dodona-project/dodona/host/check"
-	"github.com/dodona-project/dodona/host/internal/state/corruption"
+	"github.com/dodona-project/dodona/host/healthcheck"
 	"github.com/dodona-project/dodona/host/pool/health"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/corruption"
 	"github.com/dodona-project/dodona/plugins/probe"
 )
 
@@ -28,9 +28,9 @@ import (
 // decided by host/pool/health at each observation. Each level of an upstream is a
 // scope, with its own schedule; the scopes of an upstream share its bound on checks
 // under way.
-var _ check.Reducer = (*Pool)(nil)
+var _ healthcheck.Reducer = (*Pool)(nil)
 
-// CheckPlane is the plane's name in host/check.
+// CheckPlane is the plane's name in host/healthcheck.
 const CheckPlane = "pool"
 
 // egressTimes is how many intervals of BASIC checks one of EGRESS checks has.
@@ -138,16 +138,16 @@ func (p *Pool) upstreamOf(tx store.ReadTx, scope string) (have *published, u *po
 
 // Scope says how a level of an upstream is checked. Its version moves with the
 // configuration, and when proxies come and go.
-func (p *Pool) Scope(tx store.ReadTx, scope string) (check.Scope, error) {
+func (p *Pool) Scope(tx store.ReadTx, scope string) (healthcheck.Scope, error) {
 	_, u, level, err := p.upstreamOf(tx, scope)
 	if err != nil || u == nil {
-		return check.Scope{}, err
+		return healthcheck.Scope{}, err
 	}
 	moved, err := tx.GetMany(configKey, listedKey(u.Name))
 	if err != nil {
-		return check.Scope{}, err
+		return healthcheck.Scope{}, err
 	}
-	s := check.Scope{
+	s := healthcheck.Scope{
 		Version: max(moved[0].Version, moved[1].Version), Probe: u.Check.Probe, Cap: u.Name, Most: int(u.Check.MaxInFlight), Adaptive: u.Check.Adaptive,
 		Level: map[string]controlplanev1.CheckLevel{basicScope: health.Basic, egressScope: health.Egress, targetScope: health.Target}[level],
 	}
@@ -170,7 +170,7 @@ func address(s *statev1.ProxyState) string {
 }
 
 // Targets lists the checks of a scope.
-func (p *Pool) Targets(tx store.ReadTx, scope string) (all []check.Target, err error) {
+func (p *Pool) Targets(tx store.ReadTx, scope string) (all []healthcheck.Target, err error) {
 	have, u, level, err := p.upstreamOf(tx, scope)
 	if err != nil || u == nil {
 		return nil, err
@@ -188,7 +188,7 @@ func (p *Pool) Targets(tx store.ReadTx, scope string) (all []check.Target, err e
 		if !checked(s.State) {
 			continue
 		}
-		t := check.Target{ID: s.Id, Proxy: s.Id, Address: address(s)}
+		t := healthcheck.Target{ID: s.Id, Proxy: s.Id, Address: address(s)}
 		switch level {
 		case basicScope:
 			all = append(all, t)
@@ -203,7 +203,7 @@ func (p *Pool) Targets(tx store.ReadTx, scope string) (all []check.Target, err e
 			}
 		}
 	}
-	slices.SortFunc(all, func(a, b check.Target) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(all, func(a, b healthcheck.Target) int { return cmp.Compare(a.ID, b.ID) })
 	return all, nil
 }
 
@@ -215,28 +215,28 @@ func (p *Pool) TaskKeys(task string) []string {
 
 // Prepare adds to a task what it takes to check its proxy, and the credential that is
 // good at this moment.
-func (p *Pool) Prepare(tx store.ReadTx, t *check.Task) (check.Ready, error) {
+func (p *Pool) Prepare(tx store.ReadTx, t *healthcheck.Task) (healthcheck.Ready, error) {
 	have, u, _, err := p.upstreamOf(tx, t.Scope)
 	if err != nil {
-		return check.Later, err
+		return healthcheck.Later, err
 	}
 	s, err := loadProxy(tx, t.Proxy.GetProxyId())
 	if err != nil {
-		return check.Later, err
+		return healthcheck.Later, err
 	}
 	if u == nil || s == nil || !checked(s.State) || s.Upstream != u.Name {
-		return check.Gone, nil
+		return healthcheck.Gone, nil
 	}
 	if t.Level == health.Target {
 		targets := have.admissionOf(u).targets
 		i := slices.IndexFunc(targets, func(to routed) bool { return to.routing == t.Routing && to.URL == t.URL })
 		if i < 0 {
-			return check.Gone, nil
+			return healthcheck.Gone, nil
 		}
 		t.ExpectStatus = targets[i].ExpectStatus
 		if body := targets[i].ExpectBody; body != "" {
 			if t.Probe != poolconfig.DefaultProbe {
-				return check.Later, nil // another probe might ignore it
+				return healthcheck.Later, nil // another probe might ignore it
 			}
 			// A probe that lacks the setting rejects it, which makes its check inconclusive.
 			config := &structpb.Struct{Fields: map[string]*structpb.Value{"expect_body": structpb.NewStringValue(body)}}
@@ -246,40 +246,40 @@ func (p *Pool) Prepare(tx store.ReadTx, t *check.Task) (check.Ready, error) {
 	}
 	version, err := credentialVersion(tx, s.SecretRef)
 	if err != nil {
-		return check.Later, err
+		return healthcheck.Later, err
 	}
 	c, ok := p.credential(s.SecretRef, version)
 	if !ok {
-		return check.Later, nil // another host may have it
+		return healthcheck.Later, nil // another host may have it
 	}
 	t.Proxy = message(s, u, version)
 	if s.SecretRef != "" {
 		t.Credential = &controlplanev1.Credential{SecretRef: s.SecretRef, CredentialVersion: version, Username: c.Username(), Password: c.Password()}
 	}
-	return check.Prepared, nil
+	return healthcheck.Prepared, nil
 }
 
 // Observe takes an observation of a proxy over.
-func (p *Pool) Observe(tx store.Tx, o check.Sighting) (check.Effect, error) {
+func (p *Pool) Observe(tx store.Tx, o healthcheck.Sighting) (healthcheck.Effect, error) {
 	have, u, _, err := p.upstreamOf(tx, o.Task.Scope)
 	if err != nil {
-		return check.Effect{}, err
+		return healthcheck.Effect{}, err
 	}
 	proxy, err := loadProxy(tx, o.Task.ProxyId)
 	if err != nil {
-		return check.Effect{}, err
+		return healthcheck.Effect{}, err
 	}
 	if u == nil || proxy == nil || !checked(proxy.State) {
-		return check.Effect{Gone: true}, nil
+		return healthcheck.Effect{Gone: true}, nil
 	}
 	if o.Good && proxy.ProtocolHint {
 		if err := confirmProtocol(tx, proxy, o.Protocol); err != nil {
-			return check.Effect{}, err
+			return healthcheck.Effect{}, err
 		}
 	}
 	before := health.Proxy{State: proxy.State, Health: &statev1.ProxyHealth{}}
 	if err := corruption.LoadOrEmpty(tx, healthKey(proxy.Id), before.Health); err != nil {
-		return check.Effect{}, err
+		return healthcheck.Effect{}, err
 	}
 	level := cmp.Or(o.Task.Level, health.Basic)
 	seen := health.Seen{
@@ -298,7 +298,7 @@ func (p *Pool) Observe(tx store.Tx, o check.Sighting) (check.Effect, error) {
 	if o.Counts {
 		after.Health.AuthFailed = o.Run.GetAuthFailed()
 	}
-	effect := check.Effect{Wait: health.Wait(o.Rules, after, level, o.Run)}
+	effect := healthcheck.Effect{Wait: health.Wait(o.Rules, after, level, o.Run)}
 	waived := rules.waivesBasic(after.Health)
 	switch {
 	case waived && level == health.Basic:
@@ -326,7 +326,7 @@ func (p *Pool) Observe(tx store.Tx, o check.Sighting) (check.Effect, error) {
 
 // awaitsOutageEnd reports whether an unused proxy failed a URL that no other proxy has reached
 // since. The target's own interval may be too long to wait for the end of such an outage.
-func awaitsOutageEnd(p health.Proxy, o check.Sighting) bool {
+func awaitsOutageEnd(p health.Proxy, o healthcheck.Sighting) bool {
 	unused := p.Health.Unadmitted || p.State == ownership.Unhealthy
 	return unused && o.Run.Failures > 0 && !o.Run.PassedElsewhere
 }

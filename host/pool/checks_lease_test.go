@@ -12,7 +12,7 @@ import (
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 
-	"github.com/dodona-project/dodona/host/check"
+	"github.com/dodona-project/dodona/host/healthcheck"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/store"
@@ -28,7 +28,7 @@ const lease = 5*time.Second + 5*time.Second
 // register has a checker there that may hold so many tasks.
 func (c *clinic) register(host int, id string, window uint32) {
 	c.t.Helper()
-	_, err := c.brokers[host].Register(c.ctx, check.Registration{Checker: id, Instance: id, Levels: allLevels, Probes: []string{"proxy"}, Window: window})
+	_, err := c.brokers[host].Register(c.ctx, healthcheck.Registration{Checker: id, Instance: id, Levels: allLevels, Probes: []string{"proxy"}, Window: window})
 	c.must(err)
 }
 
@@ -54,7 +54,7 @@ func TestKilledCheckersTasks(t *testing.T) {
 			t.Fatalf("%d tasks are given away when their lease is over", len(again))
 		}
 		for _, old := range held {
-			i := slices.IndexFunc(again, func(n check.Task) bool { return n.Name() == old.Name() })
+			i := slices.IndexFunc(again, func(n healthcheck.Task) bool { return n.Name() == old.Name() })
 			if i < 0 || again[i].Token == old.Token || again[i].Generation != old.Generation+1 {
 				t.Errorf("%s: it was %d, and is %v", old.Name(), old.Generation, again)
 			}
@@ -95,17 +95,17 @@ routings:`, 1)
 		c.clock.advance(2 * time.Second)
 		for round := range 10 {
 			var mu sync.Mutex
-			held := map[string]check.Task{}
+			held := map[string]healthcheck.Task{}
 			var all sync.WaitGroup
 			for i := range 10 {
 				all.Go(func() {
 					b := c.brokers[i%2]
 					if round%2 == 0 { // else it stayed registered
-						if _, err := b.Register(c.ctx, check.Registration{Checker: "one", Instance: "one", Levels: allLevels, Probes: []string{"proxy"}, Window: window}); err != nil {
+						if _, err := b.Register(c.ctx, healthcheck.Registration{Checker: "one", Instance: "one", Levels: allLevels, Probes: []string{"proxy"}, Window: window}); err != nil {
 							t.Error(err)
 						}
 					}
-					tasks, _, err := b.Claim(c.ctx, check.Claim{Checker: "one", Instance: "one", Levels: allLevels[i%3 : i%3+1]})
+					tasks, _, err := b.Claim(c.ctx, healthcheck.Claim{Checker: "one", Instance: "one", Levels: allLevels[i%3 : i%3+1]})
 					if err != nil {
 						t.Error(err)
 					}
@@ -189,7 +189,7 @@ routings:
 			}
 			c.list(1)
 			ask := func(host int, id string, level controlplanev1.CheckLevel) int {
-				tasks, _, err := c.brokers[host].Claim(c.ctx, check.Claim{Checker: id, Instance: id, Levels: []controlplanev1.CheckLevel{level}})
+				tasks, _, err := c.brokers[host].Claim(c.ctx, healthcheck.Claim{Checker: id, Instance: id, Levels: []controlplanev1.CheckLevel{level}})
 				if err != nil {
 					t.Error(err)
 				}
@@ -242,12 +242,12 @@ func (l *losing) Update(ctx context.Context, d store.Durability, do func(store.T
 func TestLostConfirmation(t *testing.T) {
 	onEachStore(t, roomy, func(t *testing.T, c *clinic) {
 		l := &losing{Store: c.store}
-		b := check.New(check.Options{Store: l, Planes: map[string]check.Plane{pool.CheckPlane: c.p}, Rules: c.brokers[0].Rules(), Random: func() float64 { return 0.5 }})
+		b := healthcheck.New(healthcheck.Options{Store: l, Planes: map[string]healthcheck.Plane{pool.CheckPlane: c.p}, Rules: c.brokers[0].Rules(), Random: func() float64 { return 0.5 }})
 		c.checker("one", allLevels...)
 		ids := c.list(5)
 		c.round("one", always(good))
 		c.clock.advance(31 * time.Second)
-		var held []check.Task
+		var held []healthcheck.Task
 		for _, task := range c.claim(0, "one", 0) {
 			if task.Level == basic {
 				held = append(held, task)
@@ -256,7 +256,7 @@ func TestLostConfirmation(t *testing.T) {
 		if len(held) != 5 {
 			t.Fatalf("%d tasks are due", len(held))
 		}
-		i := slices.IndexFunc(held, func(t check.Task) bool { return t.Proxy.ProxyId == ids[0] })
+		i := slices.IndexFunc(held, func(t healthcheck.Task) bool { return t.Proxy.ProxyId == ids[0] })
 		sick := held[i]
 		for n, task := range held {
 			if n != i {
@@ -265,7 +265,7 @@ func TestLostConfirmation(t *testing.T) {
 		}
 		l.lose = true
 		for range 3 {
-			if _, err := b.ReportOutside(c.ctx, "one", []check.Report{c.seen(sick, bad)}); err == nil {
+			if _, err := b.ReportOutside(c.ctx, "one", []healthcheck.Report{c.seen(sick, bad)}); err == nil {
 				t.Fatal("nothing was lost")
 			}
 		}
@@ -281,7 +281,7 @@ func TestLostConfirmation(t *testing.T) {
 		c.checker("two", allLevels...)
 		c.clock.advance(11 * time.Second)
 		again := c.claim(1, "two", 0)
-		if !slices.ContainsFunc(again, func(t check.Task) bool { return t.Name() == sick.Name() }) {
+		if !slices.ContainsFunc(again, func(t healthcheck.Task) bool { return t.Name() == sick.Name() }) {
 			t.Fatalf("the second one holds %v", again)
 		}
 		for range 3 {
@@ -347,7 +347,7 @@ func TestDoubtedOverUpstreams(t *testing.T) {
 				c.look()
 				c.clock.advance(2 * time.Second)
 				c.round("one", always(good))
-				says := func(task check.Task) controlplanev1.HealthObservation_Result {
+				says := func(task healthcheck.Task) controlplanev1.HealthObservation_Result {
 					if down[number[task.Proxy.ProxyId]] {
 						return bad
 					}

@@ -13,11 +13,11 @@ import (
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/check"
+	"github.com/dodona-project/dodona/host/healthcheck"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/secret"
-	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
 )
@@ -51,12 +51,12 @@ var allLevels = []controlplanev1.CheckLevel{basic, egress, aim}
 // hand.
 type clinic struct {
 	*world
-	brokers []*check.Broker
+	brokers []*healthcheck.Broker
 	pools   []*pool.Pool
 }
 
 // lazy is the broker that a pool gets before it is made.
-type lazy struct{ b *check.Broker }
+type lazy struct{ b *healthcheck.Broker }
 
 func (l *lazy) Hurry(tx store.Tx, plane, scope string, ids []string) error {
 	return l.b.Hurry(tx, plane, scope, ids)
@@ -94,8 +94,8 @@ func newClinic(t *testing.T, clk *clock, document string, edit []func(*pool.Opti
 			f(&o)
 		}
 		p := pool.New(o)
-		l.b = check.New(check.Options{
-			Store: st, Planes: map[string]check.Plane{pool.CheckPlane: p}, Rules: check.DefaultRules(30*time.Second, 5*time.Second),
+		l.b = healthcheck.New(healthcheck.Options{
+			Store: st, Planes: map[string]healthcheck.Plane{pool.CheckPlane: p}, Rules: healthcheck.DefaultRules(30*time.Second, 5*time.Second),
 			Random: func() float64 { return 0.5 }, // no jitter
 		})
 		c.pools, c.brokers = append(c.pools, p), append(c.brokers, l.b)
@@ -130,24 +130,24 @@ func (c *clinic) look() {
 // checker has a checker there that is outside the hosts, while nothing is due.
 func (c *clinic) checker(id string, levels ...controlplanev1.CheckLevel) {
 	c.t.Helper()
-	_, err := c.brokers[0].Register(c.ctx, check.Registration{Checker: id, Instance: id, Levels: levels, Probes: []string{"proxy"}, Window: 256})
+	_, err := c.brokers[0].Register(c.ctx, healthcheck.Registration{Checker: id, Instance: id, Levels: levels, Probes: []string{"proxy"}, Window: 256})
 	c.must(err)
-	_, _, err = c.brokers[0].Claim(c.ctx, check.Claim{Checker: id, Instance: id})
+	_, _, err = c.brokers[0].Claim(c.ctx, healthcheck.Claim{Checker: id, Instance: id})
 	if err != nil {
 		refusedAs(c.t, "with nothing to check", err, refusal.Unavailable)
 	}
 }
 
 // claim takes what is due through a host; most 0 = all that the window has room for.
-func (c *clinic) claim(host int, id string, most int) []check.Task {
+func (c *clinic) claim(host int, id string, most int) []healthcheck.Task {
 	c.t.Helper()
-	tasks, _, err := c.brokers[host].Claim(c.ctx, check.Claim{Checker: id, Instance: id, Most: most})
+	tasks, _, err := c.brokers[host].Claim(c.ctx, healthcheck.Claim{Checker: id, Instance: id, Most: most})
 	c.must(err)
 	return tasks
 }
 
 // tell reports a result of tasks, and returns the first reason of a refusal.
-func (c *clinic) tell(id string, result controlplanev1.HealthObservation_Result, tasks ...check.Task) (refused string) {
+func (c *clinic) tell(id string, result controlplanev1.HealthObservation_Result, tasks ...healthcheck.Task) (refused string) {
 	c.t.Helper()
 	for _, task := range tasks {
 		if r := c.send(id, c.seen(task, result)); refused == "" {
@@ -157,23 +157,23 @@ func (c *clinic) tell(id string, result controlplanev1.HealthObservation_Result,
 	return refused
 }
 
-func (c *clinic) seen(t check.Task, result controlplanev1.HealthObservation_Result) check.Report {
-	r := check.Report{Plane: t.Plane, Scope: t.Scope, ID: t.ID, Token: t.Token, Subject: t.Subject(), Result: result}
+func (c *clinic) seen(t healthcheck.Task, result controlplanev1.HealthObservation_Result) healthcheck.Report {
+	r := healthcheck.Report{Plane: t.Plane, Scope: t.Scope, ID: t.ID, Token: t.Token, Subject: t.Subject(), Result: result}
 	if result == bad {
 		r.ErrorClass = controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT
 	}
 	return r
 }
 
-func (c *clinic) send(id string, r check.Report) (refused string) {
+func (c *clinic) send(id string, r healthcheck.Report) (refused string) {
 	c.t.Helper()
-	receipts, err := c.brokers[0].ReportOutside(c.ctx, id, []check.Report{r})
+	receipts, err := c.brokers[0].ReportOutside(c.ctx, id, []healthcheck.Report{r})
 	c.must(err)
 	return receipts[0].Reason
 }
 
 // round has a checker say of each task that is due, until none is, what says returns.
-func (c *clinic) round(id string, says func(check.Task) controlplanev1.HealthObservation_Result) (n int) {
+func (c *clinic) round(id string, says func(healthcheck.Task) controlplanev1.HealthObservation_Result) (n int) {
 	c.t.Helper()
 	for {
 		tasks := c.claim(0, id, 0)
@@ -189,8 +189,8 @@ func (c *clinic) round(id string, says func(check.Task) controlplanev1.HealthObs
 	}
 }
 
-func always(r controlplanev1.HealthObservation_Result) func(check.Task) controlplanev1.HealthObservation_Result {
-	return func(check.Task) controlplanev1.HealthObservation_Result { return r }
+func always(r controlplanev1.HealthObservation_Result) func(healthcheck.Task) controlplanev1.HealthObservation_Result {
+	return func(healthcheck.Task) controlplanev1.HealthObservation_Result { return r }
 }
 
 func (c *clinic) states() map[controlplanev1.ProxyStatus_State]int {
@@ -216,7 +216,7 @@ func TestImportChecksAtOnce(t *testing.T) {
 		c.checker("one", allLevels...)
 		ids := c.list(3)
 		seen := map[controlplanev1.CheckLevel]int{}
-		c.round("one", func(task check.Task) controlplanev1.HealthObservation_Result {
+		c.round("one", func(task healthcheck.Task) controlplanev1.HealthObservation_Result {
 			seen[task.Level]++
 			if task.Proxy.Host != "192.0.2.1" || !slices.Contains(ids, task.Proxy.ProxyId) {
 				t.Errorf("the task has the proxy %v", task.Proxy)
@@ -237,7 +237,7 @@ func TestImportChecksAtOnce(t *testing.T) {
 		_, err := c.p.Extract(c.ctx, operator, &controlplanev1.ExtractRequest{IdempotencyKey: "k", Upstream: "dc", Count: 1})
 		c.must(err)
 		c.clock.advance(40 * time.Second)
-		n := c.round("one", func(task check.Task) controlplanev1.HealthObservation_Result { return good })
+		n := c.round("one", func(task healthcheck.Task) controlplanev1.HealthObservation_Result { return good })
 		if n != 2 {
 			t.Errorf("%d were checked after a BASIC interval, and two are left", n)
 		}
@@ -257,7 +257,7 @@ func TestLevelsShareTheCap(t *testing.T) {
 		var all sync.WaitGroup
 		for i := range 6 {
 			all.Go(func() {
-				tasks, _, err := c.brokers[i%2].Claim(c.ctx, check.Claim{Checker: fmt.Sprint("c", i), Instance: fmt.Sprint("c", i)})
+				tasks, _, err := c.brokers[i%2].Claim(c.ctx, healthcheck.Claim{Checker: fmt.Sprint("c", i), Instance: fmt.Sprint("c", i)})
 				if err != nil {
 					t.Error(err)
 				}
@@ -296,12 +296,12 @@ func TestOnlyWhatACheckerCan(t *testing.T) {
 				t.Errorf("it got a task of %s", task.Level)
 			}
 		}
-		_, err := c.brokers[0].Register(c.ctx, check.Registration{Checker: "other", Instance: "other", Levels: allLevels, Probes: []string{"http"}, Window: 10})
+		_, err := c.brokers[0].Register(c.ctx, healthcheck.Registration{Checker: "other", Instance: "other", Levels: allLevels, Probes: []string{"http"}, Window: 10})
 		c.must(err)
 		if tasks := c.claim(0, "other", 0); len(tasks) != 0 {
 			t.Errorf("one without the probe got %d tasks", len(tasks))
 		}
-		_, _, err = c.brokers[0].Claim(c.ctx, check.Claim{Checker: "exits", Instance: "exits", Levels: []controlplanev1.CheckLevel{aim}})
+		_, _, err = c.brokers[0].Claim(c.ctx, healthcheck.Claim{Checker: "exits", Instance: "exits", Levels: []controlplanev1.CheckLevel{aim}})
 		refusedAs(t, "a level that it did not register", err, refusal.Invalid)
 	})
 }
@@ -311,9 +311,9 @@ func TestOnlyWhatACheckerCan(t *testing.T) {
 func TestObservationFences(t *testing.T) {
 	onEachStore(t, strings.Replace(checkedDocument, "maxInFlight: 4", "maxInFlight: 100", 1), func(t *testing.T, c *clinic) {
 		c.list(1)
-		_, err := c.brokers[0].Register(c.ctx, check.Registration{Checker: "one", Instance: "one", Levels: allLevels, Probes: []string{"proxy"}, Window: 256})
+		_, err := c.brokers[0].Register(c.ctx, healthcheck.Registration{Checker: "one", Instance: "one", Levels: allLevels, Probes: []string{"proxy"}, Window: 256})
 		c.must(err)
-		tasks := map[controlplanev1.CheckLevel]check.Task{}
+		tasks := map[controlplanev1.CheckLevel]healthcheck.Task{}
 		for _, task := range c.claim(0, "one", 0) {
 			tasks[task.Level] = task
 		}
@@ -323,26 +323,26 @@ func TestObservationFences(t *testing.T) {
 		for _, tc := range []struct {
 			what  string
 			level controlplanev1.CheckLevel
-			edit  func(*check.Report)
+			edit  func(*healthcheck.Report)
 			want  string
 		}{
-			{"another token", basic, func(r *check.Report) { r.Token = strings.Repeat("0", 32) }, "overtaken"},
-			{"no token", basic, func(r *check.Report) { r.Token = "" }, "overtaken"},
-			{"the token of another task", basic, func(r *check.Report) { r.Token = tasks[egress].Token }, "overtaken"},
-			{"another proxy", basic, func(r *check.Report) { r.Subject.Proxy = "other" }, "proxy"},
-			{"no proxy", basic, func(r *check.Report) { r.Subject.Proxy = "" }, "proxy"},
-			{"another level", basic, func(r *check.Report) { r.Subject.Level = egress }, "level"},
-			{"BASIC with a URL", basic, func(r *check.Report) { r.Subject.URL = "https://ip.example/" }, "target"},
-			{"BASIC with an exit address", basic, func(r *check.Report) { r.Subject.EgressIP = "192.0.2.7" }, "target"},
-			{"EGRESS with its URL", egress, func(r *check.Report) { r.Subject.URL = "https://ip.example/" }, "target"},
-			{"EGRESS with a routing", egress, func(r *check.Report) { r.Subject.Routing = "site" }, "target"},
-			{"EGRESS with no address", egress, func(r *check.Report) { r.Subject.EgressIP = "here" }, "bad result"},
-			{"TARGET without its routing", aim, func(r *check.Report) { r.Subject.Routing = "" }, "target"},
-			{"TARGET of another routing", aim, func(r *check.Report) { r.Subject.Routing = "all" }, "target"},
-			{"TARGET of another URL", aim, func(r *check.Report) { r.Subject.URL = "https://other.example/" }, "target"},
-			{"an unknown result", basic, func(r *check.Report) { r.Result = 99 }, "bad result"},
-			{"an unknown error class", basic, func(r *check.Report) { r.ErrorClass = 99 }, "bad result"},
-			{"an unknown task", basic, func(r *check.Report) { r.ID = "other" }, "gone"},
+			{"another token", basic, func(r *healthcheck.Report) { r.Token = strings.Repeat("0", 32) }, "overtaken"},
+			{"no token", basic, func(r *healthcheck.Report) { r.Token = "" }, "overtaken"},
+			{"the token of another task", basic, func(r *healthcheck.Report) { r.Token = tasks[egress].Token }, "overtaken"},
+			{"another proxy", basic, func(r *healthcheck.Report) { r.Subject.Proxy = "other" }, "proxy"},
+			{"no proxy", basic, func(r *healthcheck.Report) { r.Subject.Proxy = "" }, "proxy"},
+			{"another level", basic, func(r *healthcheck.Report) { r.Subject.Level = egress }, "level"},
+			{"BASIC with a URL", basic, func(r *healthcheck.Report) { r.Subject.URL = "https://ip.example/" }, "target"},
+			{"BASIC with an exit address", basic, func(r *healthcheck.Report) { r.Subject.EgressIP = "192.0.2.7" }, "target"},
+			{"EGRESS with its URL", egress, func(r *healthcheck.Report) { r.Subject.URL = "https://ip.example/" }, "target"},
+			{"EGRESS with a routing", egress, func(r *healthcheck.Report) { r.Subject.Routing = "site" }, "target"},
+			{"EGRESS with no address", egress, func(r *healthcheck.Report) { r.Subject.EgressIP = "here" }, "bad result"},
+			{"TARGET without its routing", aim, func(r *healthcheck.Report) { r.Subject.Routing = "" }, "target"},
+			{"TARGET of another routing", aim, func(r *healthcheck.Report) { r.Subject.Routing = "all" }, "target"},
+			{"TARGET of another URL", aim, func(r *healthcheck.Report) { r.Subject.URL = "https://other.example/" }, "target"},
+			{"an unknown result", basic, func(r *healthcheck.Report) { r.Result = 99 }, "bad result"},
+			{"an unknown error class", basic, func(r *healthcheck.Report) { r.ErrorClass = 99 }, "bad result"},
+			{"an unknown task", basic, func(r *healthcheck.Report) { r.ID = "other" }, "gone"},
 		} {
 			r := c.seen(tasks[tc.level], good)
 			tc.edit(&r)
@@ -362,10 +362,10 @@ func TestObservationFences(t *testing.T) {
 				t.Errorf("EGRESS: %q", got)
 			}
 		}
-		for what, edit := range map[string]func(*check.Report){
-			"another proxy":        func(r *check.Report) { r.Subject.Proxy = "other" },
-			"a routing":            func(r *check.Report) { r.Subject.Routing = "site" },
-			"another exit address": func(r *check.Report) { r.Subject.EgressIP = "192.0.2.8" },
+		for what, edit := range map[string]func(*healthcheck.Report){
+			"another proxy":        func(r *healthcheck.Report) { r.Subject.Proxy = "other" },
+			"a routing":            func(r *healthcheck.Report) { r.Subject.Routing = "site" },
+			"another exit address": func(r *healthcheck.Report) { r.Subject.EgressIP = "192.0.2.8" },
 		} {
 			r := exit
 			edit(&r)
@@ -413,7 +413,7 @@ func TestBrake(t *testing.T) {
 	fail := func(c *clinic, id string, long time.Duration) {
 		for range long / (10 * time.Second) {
 			c.clock.advance(10 * time.Second)
-			c.round(id, func(task check.Task) controlplanev1.HealthObservation_Result {
+			c.round(id, func(task healthcheck.Task) controlplanev1.HealthObservation_Result {
 				if task.Level == basic {
 					return bad
 				}
@@ -494,7 +494,7 @@ func TestOneOfMany(t *testing.T) {
 		c.checker("one", allLevels...)
 		ids := c.list(5)
 		c.round("one", always(good))
-		says := func(task check.Task) controlplanev1.HealthObservation_Result {
+		says := func(task healthcheck.Task) controlplanev1.HealthObservation_Result {
 			if task.Proxy.ProxyId == ids[0] && task.Level == basic {
 				return bad
 			}
@@ -534,7 +534,7 @@ func TestTargetDeniesItsRouting(t *testing.T) {
 		pass := func(d time.Duration) {
 			for range d / (10 * time.Second) {
 				c.clock.advance(10 * time.Second)
-				c.round("one", func(task check.Task) controlplanev1.HealthObservation_Result {
+				c.round("one", func(task healthcheck.Task) controlplanev1.HealthObservation_Result {
 					if down && task.Proxy.ProxyId == ids[0] && task.Level == aim {
 						return bad
 					}
@@ -670,7 +670,7 @@ func TestCredentialsAtTheClaim(t *testing.T) {
 		c.must(err)
 		c.look()
 		c.clock.advance(2 * time.Second)
-		_, err = c.brokers[0].Register(c.ctx, check.Registration{Checker: "one", Instance: "one", Levels: allLevels, Probes: []string{"proxy"}, Window: 256})
+		_, err = c.brokers[0].Register(c.ctx, healthcheck.Registration{Checker: "one", Instance: "one", Levels: allLevels, Probes: []string{"proxy"}, Window: 256})
 		c.must(err)
 		clear(v.held)
 		if tasks := c.claim(0, "one", 0); len(tasks) != 0 {
@@ -714,7 +714,7 @@ func TestProbeThatNobodyHas(t *testing.T) {
 		c.checker("one", allLevels...)
 		c.list(2)
 		inside := func() int {
-			tasks, _, err := c.brokers[1].Claim(c.ctx, check.Claim{Checker: check.InsidePrefix + "h1", Most: 10, Scope: 10, Probes: []string{"http", "proxy"}})
+			tasks, _, err := c.brokers[1].Claim(c.ctx, healthcheck.Claim{Checker: healthcheck.InsidePrefix + "h1", Most: 10, Scope: 10, Probes: []string{"http", "proxy"}})
 			c.must(err)
 			return len(tasks)
 		}
@@ -731,7 +731,7 @@ func TestProbeThatNobodyHas(t *testing.T) {
 				t.Errorf("no alarm names the probe at %s: %q", level, alarms)
 			}
 		}
-		_, err := c.brokers[0].Register(c.ctx, check.Registration{Checker: "one", Instance: "one", Levels: allLevels, Probes: []string{"mine", "proxy"}, Window: 10})
+		_, err := c.brokers[0].Register(c.ctx, healthcheck.Registration{Checker: "one", Instance: "one", Levels: allLevels, Probes: []string{"mine", "proxy"}, Window: 10})
 		c.must(err)
 		if n := len(c.claim(0, "one", 0)); n == 0 {
 			t.Error("one that has it now gets no task")

@@ -5,7 +5,7 @@ import (
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 
-	"github.com/dodona-project/dodona/sdk/worker/digest"
+	"github.com/dodona-project/dodona/internal/routing/pooldigest"
 )
 
 // delta says how a snapshot differs from the one before it on the same stream.
@@ -61,7 +61,7 @@ func equalRoutings(a, b []*controlplanev1.Routing) bool {
 		return false
 	}
 	for i := range a {
-		if digest.RoutingItem(a[i]) != digest.RoutingItem(b[i]) {
+		if pooldigest.RoutingItem(a[i]) != pooldigest.RoutingItem(b[i]) {
 			return false
 		}
 	}

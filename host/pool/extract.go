@@ -13,14 +13,14 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/internal/domain/pooltotals"
-	"github.com/dodona-project/dodona/host/internal/state/corruption"
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/pool/totals"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/host/store/corruption"
+	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -173,9 +173,9 @@ func (x *extraction) run(tx store.Tx) error {
 	case len(x.searched) == 0:
 		return &refusal.Error{Kind: refusal.Exhausted, Reason: "no_proxy", Text: "no eligible upstream has these labels"}
 	case x.locked > 0:
-		return &refusal.Error{Kind: refusal.Unavailable, Cause: reason.NoCredentials, Text: "this host lacks the credentials for the free proxies; check its log or try another host"}
+		return &refusal.Error{Kind: refusal.Unavailable, Cause: protocol.NoCredentials, Text: "this host lacks the credentials for the free proxies; check its log or try another host"}
 	default:
-		return &refusal.Error{Kind: refusal.Exhausted, Reason: "no_proxy", Cause: reason.ProxiesDraining, Text: "no proxy is free, healthy and valid for long enough; matching proxies are being drained from workers, try again"}
+		return &refusal.Error{Kind: refusal.Exhausted, Reason: "no_proxy", Cause: protocol.ProxiesDraining, Text: "no proxy is free, healthy and valid for long enough; matching proxies are being drained from workers, try again"}
 	}
 	x.answer = out
 	return x.save(tx, out)
@@ -250,19 +250,19 @@ func (x *extraction) usableUntil(now time.Time) int64 {
 }
 
 // candidates loads free proxies and, for a routing, their bans.
-func (x *extraction) candidates(tx store.Tx, entries []store.Entry) ([]*statev1.ProxyState, pooltotals.Avoided, error) {
+func (x *extraction) candidates(tx store.Tx, entries []store.Entry) ([]*statev1.ProxyState, totals.Avoided, error) {
 	if x.req.Routing == "" {
 		proxies, err := loadProxies(tx, entries)
 		return proxies, nil, err
 	}
-	if err := store.Fetch(tx, entries, proxyKey, pooltotals.AvoidedKey); err != nil {
+	if err := store.Fetch(tx, entries, proxyKey, totals.AvoidedKey); err != nil {
 		return nil, nil, err
 	}
 	proxies, err := loadProxies(tx, entries)
 	if err != nil {
 		return nil, nil, err
 	}
-	avoided, err := pooltotals.LoadAvoided(tx, proxies)
+	avoided, err := totals.LoadAvoided(tx, proxies)
 	return proxies, avoided, err
 }
 
@@ -425,7 +425,7 @@ func (p *Pool) answer(ctx context.Context, x *statev1.Extraction, replayed bool)
 			m.CredentialVersion = newest[m.SecretRef]
 			c, ok := p.credential(m.SecretRef, m.CredentialVersion)
 			if !ok {
-				return nil, &refusal.Error{Kind: refusal.Unavailable, Cause: reason.NoCredentials, Text: "this host does not have the credentials for these proxies yet; retry the same request"}
+				return nil, &refusal.Error{Kind: refusal.Unavailable, Cause: protocol.NoCredentials, Text: "this host does not have the credentials for these proxies yet; retry the same request"}
 			}
 			out.Credential = &controlplanev1.Credential{SecretRef: m.SecretRef, CredentialVersion: m.CredentialVersion, Username: c.Username(), Password: c.Password()}
 		}

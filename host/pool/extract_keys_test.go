@@ -6,7 +6,7 @@ import (
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 )
 
 // TestKeyUsedAgainAfterADay: what is forgotten of a key's first extraction, a day later,

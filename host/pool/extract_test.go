@@ -12,11 +12,11 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/dodona-project/dodona/host/internal/api/rpcstatus"
+	"github.com/dodona-project/dodona/host/api/rpcstatus"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/pool/ownership"
-	"github.com/dodona-project/dodona/host/refusal"
-	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/protocol"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 
@@ -205,7 +205,7 @@ func TestShortfall(t *testing.T) {
 	_, err := w.p.Extract(w.ctx, operator, req)
 	refusedAs(t, "all are owned", err, refusal.Exhausted)
 	sent := rpcstatus.FromError(hclog.NewNullLogger(), "Extract", err)
-	if info := reason.Info(sent); info.GetReason() != "no_proxy" || reason.Of(sent) != reason.ProxiesDraining {
+	if info := protocol.ErrorInfo(sent); info.GetReason() != "no_proxy" || protocol.ReasonOf(sent) != protocol.ProxiesDraining {
 		t.Errorf("clients would not wait for the drain after %v with %v", sent, info)
 	}
 	w.allocate()

@@ -11,10 +11,10 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/pool/ownership"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // refusedAs demands a kind of refusal; 0 is none.

@@ -9,11 +9,11 @@ import (
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/pool/ownership"
-	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/sdk/worker/digest"
+	"github.com/dodona-project/dodona/internal/routing/pooldigest"
 )
 
 func (w *world) expectState(id string, want controlplanev1.ProxyStatus_State) {
@@ -226,7 +226,7 @@ func TestBansReachOnlyWorkersThatAcceptThem(t *testing.T) {
 	}
 	x.stream = x.open(w.p, &controlplanev1.WatchSnapshotsRequest{WorkerId: x.id, SessionId: x.session, AcceptBans: true})
 	s := x.next()
-	if r, sum := s.Routings[0], digest.OfSnapshot(s); !slices.Equal(r.BanStatuses, []uint32{429}) || r.BanDuration.AsDuration() != time.Minute || !bytes.Equal(sum[:], s.Checksum) {
+	if r, sum := s.Routings[0], pooldigest.OfSnapshot(s); !slices.Equal(r.BanStatuses, []uint32{429}) || r.BanDuration.AsDuration() != time.Minute || !bytes.Equal(sum[:], s.Checksum) {
 		t.Errorf("a worker with accept_bans received %v", s)
 	}
 }

@@ -15,11 +15,11 @@ import (
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // importStore tells the child of TestImportKilled where its store is: a directory, or

@@ -9,8 +9,8 @@ import (
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/pool"
-	"github.com/dodona-project/dodona/host/refusal"
 )
 
 // TestPluginsJudge: what a plugin refuses of a configuration, or cannot judge, is refused

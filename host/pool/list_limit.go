@@ -3,9 +3,9 @@ package pool
 import (
 	"context"
 
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // room rejects a list that does not fit into an upstream.

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/pool"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/host/check"
+	"github.com/dodona-project/dodona/host/healthcheck"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 )
 
@@ -35,9 +35,9 @@ func TestPoolRecoversFromAnOutage(t *testing.T) {
 }
 
 // checkTimes runs checks for d, and returns the intervals between those of one proxy.
-func (c *clinic) checkTimes(d time.Duration, id string, says func(check.Task) verdict) (gaps []time.Duration) {
+func (c *clinic) checkTimes(d time.Duration, id string, says func(healthcheck.Task) verdict) (gaps []time.Duration) {
 	var elapsed, last time.Duration
-	c.during(d, func(task check.Task) verdict {
+	c.during(d, func(task healthcheck.Task) verdict {
 		if task.Proxy.ProxyId == id {
 			gaps = append(gaps, elapsed-last)
 			last = elapsed

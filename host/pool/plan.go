@@ -8,7 +8,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 
-	"github.com/dodona-project/dodona/host/internal/domain/planner"
+	"github.com/dodona-project/dodona/host/planner"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
 	"github.com/dodona-project/dodona/host/store"
 )

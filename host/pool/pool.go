@@ -25,12 +25,12 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/internal/domain/pooltotals"
-	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
 	"github.com/dodona-project/dodona/host/pool/secret"
+	"github.com/dodona-project/dodona/host/pool/totals"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // Secrets knows the material of credentials, in memory.
@@ -106,7 +106,7 @@ type Pool struct {
 	shared    sharedSet
 	starved   starvation
 	traffic   trafficBuffer
-	totals    *pooltotals.Totals
+	totals    *totals.Totals
 	bulk      bulkImport
 
 	mu     sync.Mutex
@@ -128,7 +128,7 @@ func New(o Options) *Pool {
 	o.MaxCounters = cmp.Or(o.MaxCounters, limits.RuntimeCounters)
 	o.Coalesce = cmp.Or(o.Coalesce, coalesce)
 	p := &Pool{o: o, inventory: newInventory(o.Store), actor: "host:" + o.HostID, log: o.Logger, metrics: newMetrics(o.Registerer), poke: make(chan struct{}, 1), silent: map[string]silence{}}
-	p.totals = pooltotals.New(o.Store, proxyKey, o.Registerer)
+	p.totals = totals.New(o.Store, proxyKey, o.Registerer)
 	p.inventory.stateChanged = p.logStateChange
 	return p
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/host/check"
+	"github.com/dodona-project/dodona/host/healthcheck"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/store"
@@ -40,12 +40,12 @@ func (w *world) importList(list string) (ids []string) {
 // checkAsHost reports one result for every due task, and returns their number.
 func (c *clinic) checkAsHost(result controlplanev1.HealthObservation_Result, detected controlplanev1.Proxy_Protocol) int {
 	c.t.Helper()
-	tasks, _, err := c.brokers[1].Claim(c.ctx, check.Claim{Checker: "host-1", Most: 10, Scope: 10})
+	tasks, _, err := c.brokers[1].Claim(c.ctx, healthcheck.Claim{Checker: "host-1", Most: 10, Scope: 10})
 	c.must(err)
 	for _, task := range tasks {
 		r := c.seen(task, result)
 		r.Protocol = detected
-		_, err := c.brokers[1].Report(c.ctx, "host-1", []check.Report{r})
+		_, err := c.brokers[1].Report(c.ctx, "host-1", []healthcheck.Report{r})
 		c.must(err)
 	}
 	return len(tasks)
@@ -120,7 +120,7 @@ func TestCheckersWithoutProtocolDetection(t *testing.T) {
 		c.importList("192.0.2.1:80\n192.0.2.2:80\nhttp://192.0.2.3:80\nsocks4://192.0.2.4:1080")
 		c.look()
 		c.clock.advance(2 * time.Second)
-		c.round("plain", func(task check.Task) controlplanev1.HealthObservation_Result {
+		c.round("plain", func(task healthcheck.Task) controlplanev1.HealthObservation_Result {
 			if task.Proxy.Protocol != plainHTTP {
 				t.Errorf("it was sent %v", task.Proxy)
 			}

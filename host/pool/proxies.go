@@ -14,13 +14,13 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/dodona-project/dodona/host/internal/domain/pooltotals"
-	"github.com/dodona-project/dodona/host/internal/state/corruption"
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/pool/totals"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/corruption"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // message is a proxy as workers and callers see it. u is its upstream, nil when that
@@ -182,7 +182,7 @@ func upstreamNames(tx store.ReadTx, have *published) ([]string, error) {
 func (p *Pool) statuses(tx store.ReadTx, have *published, proxies []*statev1.ProxyState) (all []*controlplanev1.ProxyStatus, err error) {
 	var keys []string
 	for _, s := range proxies {
-		keys = append(keys, healthKey(s.Id), pooltotals.AvoidedKey(s.Id))
+		keys = append(keys, healthKey(s.Id), totals.AvoidedKey(s.Id))
 		if s.SecretRef != "" {
 			keys = append(keys, credentialKey(s.SecretRef))
 		}
@@ -194,7 +194,7 @@ func (p *Pool) statuses(tx store.ReadTx, have *published, proxies []*statev1.Pro
 	if err != nil {
 		return nil, err
 	}
-	avoided, err := pooltotals.LoadAvoided(tx, proxies)
+	avoided, err := totals.LoadAvoided(tx, proxies)
 	if err != nil {
 		return nil, err
 	}
@@ -222,7 +222,7 @@ func (p *Pool) statuses(tx store.ReadTx, have *published, proxies []*statev1.Pro
 }
 
 // status is one of them; c is who uses it, or nil.
-func status(tx store.ReadTx, have *published, s *statev1.ProxyState, c *crew, avoided pooltotals.Avoided) (*controlplanev1.ProxyStatus, error) {
+func status(tx store.ReadTx, have *published, s *statev1.ProxyState, c *crew, avoided totals.Avoided) (*controlplanev1.ProxyStatus, error) {
 	var u *poolconfig.Upstream
 	if have != nil {
 		u, _ = have.config.Upstream(s.Upstream)
@@ -317,7 +317,7 @@ func (p *Pool) Availability(ctx context.Context) (*controlplanev1.GetAvailabilit
 				first = err // go on: the rest is fetched in the same round trip
 			}
 		}
-		avoided, err := pooltotals.LoadAllAvoided(tx)
+		avoided, err := totals.LoadAllAvoided(tx)
 		if err := cmp.Or(first, err); err != nil {
 			return err
 		}

@@ -20,7 +20,7 @@ import (
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/secret"
-	"github.com/dodona-project/dodona/sdk/worker/digest"
+	"github.com/dodona-project/dodona/internal/routing/pooldigest"
 )
 
 // TestDeltas: a worker that asks for deltas comes by them to what one that does not is
@@ -58,7 +58,7 @@ func TestDeltas(t *testing.T) {
 				t.Fatalf("a delta from %d to %d comes after %d", d.BaseVersion, d.Version, held.Version)
 			}
 			held = apply(held, d)
-			if sum := digest.OfSnapshot(held); !slices.Equal(sum[:], d.Checksum) {
+			if sum := pooldigest.OfSnapshot(held); !slices.Equal(sum[:], d.Checksum) {
 				t.Fatalf("the delta to %d leads to another checksum", d.Version)
 			}
 			t.Logf("%d bytes, the whole has %d", proto.Size(u), whole)

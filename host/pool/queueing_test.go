@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/host/check"
+	"github.com/dodona-project/dodona/host/healthcheck"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 )
@@ -19,7 +19,7 @@ type queueingVendor struct {
 }
 
 type queuedCheck struct {
-	task   check.Task
+	task   healthcheck.Task
 	waited time.Duration
 	served bool
 }
@@ -39,7 +39,7 @@ func (v *queueingVendor) second(c *clinic) {
 	}
 	v.queue = v.queue[served:]
 
-	var reports []check.Report
+	var reports []healthcheck.Report
 	var open []*queuedCheck
 	for _, q := range v.open {
 		q.waited += time.Second

@@ -8,7 +8,7 @@ import (
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 
-	"github.com/dodona-project/dodona/host/check"
+	"github.com/dodona-project/dodona/host/healthcheck"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/secret"
@@ -43,9 +43,9 @@ func TestRotatedCredentials(t *testing.T) {
 		c.clock.advance(2 * time.Second)
 		c.checker("one", allLevels...)
 		// seen is what a round checks, by level and port.
-		round := func(result func(check.Task) controlplanev1.HealthObservation_Result) map[string]int {
+		round := func(result func(healthcheck.Task) controlplanev1.HealthObservation_Result) map[string]int {
 			seen := map[string]int{}
-			c.round("one", func(task check.Task) controlplanev1.HealthObservation_Result {
+			c.round("one", func(task healthcheck.Task) controlplanev1.HealthObservation_Result {
 				if task.Level != aim {
 					seen[task.Proxy.SecretRef]++
 				}
@@ -54,7 +54,7 @@ func TestRotatedCredentials(t *testing.T) {
 			return seen
 		}
 		round(always(good))
-		out := func(task check.Task) controlplanev1.HealthObservation_Result {
+		out := func(task healthcheck.Task) controlplanev1.HealthObservation_Result {
 			if task.Proxy.Port == 1 {
 				return bad
 			}

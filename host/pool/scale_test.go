@@ -6,10 +6,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/dodona-project/dodona/host/check"
-	"github.com/dodona-project/dodona/host/internal/testing/storemeter"
+	"github.com/dodona-project/dodona/host/healthcheck"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/pool/ownership"
+	"github.com/dodona-project/dodona/host/store/storemeter"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -57,7 +57,7 @@ func TestChecksKeepTheWriteQueueShort(t *testing.T) {
 	w := newWorld(t)
 	w.add("dc", proxies)
 	meter := &storemeter.Store{Store: w.store}
-	b := check.New(check.Options{Store: meter, Planes: map[string]check.Plane{pool.CheckPlane: w.p}, Rules: check.DefaultRules(30*time.Second, time.Second)})
+	b := healthcheck.New(healthcheck.Options{Store: meter, Planes: map[string]healthcheck.Plane{pool.CheckPlane: w.p}, Rules: healthcheck.DefaultRules(30*time.Second, time.Second)})
 	w.must(b.Look(w.ctx, true))
 	if n := meter.QueuedReads.Swap(0); n > 3*proxies { // a task's prefetch, record and schedule entry
 		t.Errorf("scheduling %d proxies took %d reads", proxies, n)
@@ -70,13 +70,13 @@ func TestChecksKeepTheWriteQueueShort(t *testing.T) {
 
 	w.clock.advance(2 * time.Second)
 	for failed := 0; failed < 4*failures; {
-		tasks, _, err := b.Claim(w.ctx, check.Claim{Checker: "c", Most: failures, Scope: failures})
+		tasks, _, err := b.Claim(w.ctx, healthcheck.Claim{Checker: "c", Most: failures, Scope: failures})
 		if err != nil || len(tasks) == 0 {
 			t.Fatalf("no tasks (error: %v)", err)
 		}
-		var reports []check.Report
+		var reports []healthcheck.Report
 		for _, task := range tasks {
-			reports = append(reports, check.Report{Plane: task.Plane, Scope: task.Scope, ID: task.ID, Token: task.Token,
+			reports = append(reports, healthcheck.Report{Plane: task.Plane, Scope: task.Scope, ID: task.ID, Token: task.Token,
 				Subject: task.Subject(), Result: controlplanev1.HealthObservation_RESULT_FAILURE})
 		}
 		meter.TakeReads()

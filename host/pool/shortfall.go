@@ -7,10 +7,10 @@ import (
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
-	"github.com/dodona-project/dodona/host/internal/domain/pooltotals"
-	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/pool/ownership"
+	"github.com/dodona-project/dodona/host/pool/totals"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/corruption"
 )
 
 // maxWants bounds how many kinds of proxies extractions wait for at once, of those that
@@ -76,7 +76,7 @@ type want struct {
 	left  int
 	owned map[part]map[string]bool // proxies of workers that would do
 
-	avoided pooltotals.Avoided // nil unless a want has a routing
+	avoided totals.Avoided // nil unless a want has a routing
 }
 
 // part identifies an ownership.Upstream.
@@ -101,7 +101,7 @@ func loadWants(tx store.ReadTx, names []string, now int64) (wants []*want, err e
 	if !slices.ContainsFunc(wants, func(w *want) bool { return w.Routing != "" }) {
 		return wants, nil
 	}
-	avoided, err := pooltotals.LoadAllAvoided(tx)
+	avoided, err := totals.LoadAllAvoided(tx)
 	for _, w := range wants {
 		w.avoided = avoided
 	}

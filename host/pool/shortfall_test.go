@@ -10,11 +10,11 @@ import (
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/secret"
-	"github.com/dodona-project/dodona/host/refusal"
-	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/protocol"
 )
 
 // TestShortfallOfAKind: what is taken from workers for an extraction is what it asked
@@ -90,7 +90,7 @@ func TestExtractWithoutCredentials(t *testing.T) {
 	req := &controlplanev1.ExtractRequest{IdempotencyKey: "k", Upstream: "dc", Count: 2}
 	_, err := w.p.Extract(w.ctx, operator, req)
 	refusedAs(t, "of a host without the credentials", err, refusal.Unavailable)
-	if !errors.Is(err, reason.NoCredentials) {
+	if !errors.Is(err, protocol.NoCredentials) {
 		t.Errorf("%v lacks the reason for which the CLI retries", err)
 	}
 	w.allocate()

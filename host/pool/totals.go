@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/dodona-project/dodona/host/internal/domain/pooltotals"
 	"github.com/dodona-project/dodona/host/pool/ownership"
+	"github.com/dodona-project/dodona/host/pool/totals"
 	"github.com/dodona-project/dodona/host/store"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -22,7 +22,7 @@ const (
 
 // Totals returns the pool's traffic totals. host/api adds the batches that passed
 // [Pool.TakeOutcomeBatches] to them, once for each call.
-func (p *Pool) Totals() *pooltotals.Totals { return p.totals }
+func (p *Pool) Totals() *totals.Totals { return p.totals }
 
 // expireTotals deletes old totals until ctx ends.
 func (p *Pool) expireTotals(ctx context.Context) {
@@ -48,7 +48,7 @@ func (p *Pool) expireTotals(ctx context.Context) {
 }
 
 // avoidances lists why gateways avoid a proxy.
-func avoidances(have *published, s *statev1.ProxyState, h *statev1.ProxyHealth, avoided pooltotals.Avoided) []*controlplanev1.Avoidance {
+func avoidances(have *published, s *statev1.ProxyState, h *statev1.ProxyHealth, avoided totals.Avoided) []*controlplanev1.Avoidance {
 	if !checked(s.State) {
 		return nil
 	}
@@ -69,7 +69,7 @@ func avoidances(have *published, s *statev1.ProxyState, h *statev1.ProxyHealth, 
 }
 
 // countBans sets the number of an upstream's available proxies that are banned.
-func countBans(out *controlplanev1.UpstreamAvailability, proxies []*statev1.ProxyState, avoided pooltotals.Avoided) {
+func countBans(out *controlplanev1.UpstreamAvailability, proxies []*statev1.ProxyState, avoided totals.Avoided) {
 	bySite := map[string]uint32{}
 	for _, s := range proxies {
 		sites := avoided.Sites(s.Id)

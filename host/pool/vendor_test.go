@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/host/check"
+	"github.com/dodona-project/dodona/host/healthcheck"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -23,7 +23,7 @@ type vendor struct {
 
 // second runs the checks of one second, which the hosts claim in turns.
 func (v *vendor) second(c *clinic) {
-	var accepted []check.Report
+	var accepted []healthcheck.Report
 	for turn := 0; ; turn++ {
 		tasks := c.claim((v.attempts+turn)%len(c.brokers), "one", 0)
 		if len(tasks) == 0 {
@@ -31,7 +31,7 @@ func (v *vendor) second(c *clinic) {
 		}
 		v.attempts += len(tasks)
 		v.peak = max(v.peak, len(accepted)+len(tasks))
-		var rejected []check.Report
+		var rejected []healthcheck.Report
 		for _, task := range tasks {
 			dead := v.dead != nil && v.dead(task.Proxy.Port)
 			if !dead && len(accepted) < v.limit {
@@ -48,7 +48,7 @@ func (v *vendor) second(c *clinic) {
 	c.sendAll(accepted)
 }
 
-func (c *clinic) sendAll(reports []check.Report) {
+func (c *clinic) sendAll(reports []healthcheck.Report) {
 	c.t.Helper()
 	_, err := c.brokers[0].ReportOutside(c.ctx, "one", reports)
 	c.must(err)

@@ -9,9 +9,9 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/internal/domain/pooltotals"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
+	"github.com/dodona-project/dodona/host/pool/totals"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -82,7 +82,7 @@ func Verify(tx store.ReadTx) (records int, problems []string, err error) {
 			v.problem("extraction %s cannot be found by its idempotency key", x.Id)
 		}
 	}
-	err = pooltotals.Records(tx, func(key string, m proto.Message) { v.read(key, m) })
+	err = totals.Records(tx, func(key string, m proto.Message) { v.read(key, m) })
 	return v.records, v.problems, errors.Join(v.err, err)
 }
 

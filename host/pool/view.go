@@ -12,11 +12,11 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/sdk/worker/digest"
+	"github.com/dodona-project/dodona/host/store/corruption"
+	"github.com/dodona-project/dodona/internal/routing/pooldigest"
 )
 
 // view is what a worker should have, as of one revision.
@@ -83,7 +83,7 @@ func (p *Pool) viewOf(tx store.ReadTx, c *crew, have *published) (*view, error) 
 	if v.snapshot.Routings, err = p.routings(tx, have, v.snapshot.Proxies); err != nil {
 		return nil, err
 	}
-	sum := digest.OfSnapshot(v.snapshot)
+	sum := pooldigest.OfSnapshot(v.snapshot)
 	v.snapshot.Checksum = sum[:]
 	return v, nil
 }
@@ -96,7 +96,7 @@ func omitBans(s *controlplanev1.WorkerSnapshot) {
 		r.BanStatuses, r.BanDuration = nil, nil
 	}
 	if changed {
-		sum := digest.OfSnapshot(s)
+		sum := pooldigest.OfSnapshot(s)
 		s.Checksum = sum[:]
 	}
 }

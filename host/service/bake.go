@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/dodona-project/dodona/host/internal/domain/afterpromotion"
-	"github.com/dodona-project/dodona/host/internal/domain/calls"
-	"github.com/dodona-project/dodona/host/internal/state/bakes"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/release/afterpromotion"
+	"github.com/dodona-project/dodona/host/release/callcounts"
+	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -24,15 +24,15 @@ func (p *Plane) routedWeights(tx store.ReadTx, service string) (*statev1.Weights
 	var history statev1.VariantHistory
 	_, templateErr := loadDerived(tx, templateKey(service), &template)
 	_, err = loadDerived(tx, variantsKey(service), &history)
-	if history.Bake != nil || history.BakeRollback != nil || bakes.Seconds(&template, &history) > 0 {
-		bakes.Route(service, weights, history.Bake)
+	if history.Bake != nil || history.BakeRollback != nil || records.BakeSeconds(&template, &history) > 0 {
+		records.RouteBake(service, weights, history.Bake)
 	}
 	var present []string
 	var presentErr error
 	if slices.ContainsFunc(history.Variants, isBarredIndefinitely) {
 		present, presentErr = p.Variants(tx, service)
 	}
-	bakes.Withdraw(weights, &history, present)
+	records.WithdrawBarred(weights, &history, present)
 	return weights, &history, cmp.Or(templateErr, err, presentErr)
 }
 
@@ -48,12 +48,12 @@ func (p *Plane) noteBakeChange(tx store.Tx, service string, next *donav1.StartRo
 		return err
 	}
 	if next.GetBakeSeconds() > 0 && len(history.Synced) > 0 {
-		return refusal.Field("rollout.bake", bakes.NoOldVersion)
+		return refusal.Field("rollout.bake", records.NoOldVersion)
 	}
 	if afterpromotion.Selected(next) && len(history.Synced) > 0 {
-		return refusal.Field("rollout.analysis", "after_promotion %s", bakes.NoOldVersion)
+		return refusal.Field("rollout.analysis", "after_promotion %s", records.NoOldVersion)
 	}
-	changed, err := calls.EnableBake(tx, service, bakes.Seconds(next, history) > 0)
+	changed, err := callcounts.EnableBake(tx, service, records.BakeSeconds(next, history) > 0)
 	if err != nil || !changed {
 		return err
 	}
@@ -84,7 +84,7 @@ func bakeWarnings(tx store.ReadTx, service string, history *statev1.VariantHisto
 	}
 	var template donav1.StartRolloutRequest
 	_, err := loadDerived(tx, templateKey(service), &template)
-	missing := bakes.Obstacle(&template)
+	missing := records.BakeObstacle(&template)
 	if err != nil || missing == "" || template.BakeSeconds != nil {
 		return nil, err
 	}

@@ -9,12 +9,12 @@ import (
 	"strconv"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/internal/state/corruption"
-	"github.com/dodona-project/dodona/host/internal/state/regions"
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/residency/regions"
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/residency"
+	"github.com/dodona-project/dodona/host/store/corruption"
+	"github.com/dodona-project/dodona/internal/protocol/residency"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )

@@ -8,9 +8,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/internal/state/bakes"
-	"github.com/dodona-project/dodona/host/internal/state/lastresort"
-	"github.com/dodona-project/dodona/host/internal/state/regions"
+	"github.com/dodona-project/dodona/host/healthcheck/lastresort"
+	"github.com/dodona-project/dodona/host/release/records"
+	"github.com/dodona-project/dodona/host/residency/regions"
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -230,7 +230,7 @@ func (p *Plane) readRest(tx store.ReadTx, service string, s *Snapshot) error {
 		return err
 	}
 	if config.Rehearsal != nil {
-		config.Rehearsal.Bake = bakes.Settings(history.GetBake())
+		config.Rehearsal.Bake = records.BakeSettings(history.GetBake())
 	}
 	policy, err := p.Policy(tx, service)
 	if err != nil {

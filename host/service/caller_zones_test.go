@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/service"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )

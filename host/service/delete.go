@@ -5,17 +5,16 @@ import (
 	"slices"
 	"time"
 
-	"github.com/dodona-project/dodona/host/internal/domain/callers"
-	"github.com/dodona-project/dodona/host/internal/domain/pages"
-	"github.com/dodona-project/dodona/host/internal/domain/watchers"
-	"github.com/dodona-project/dodona/host/internal/state/apperrors"
-	"github.com/dodona-project/dodona/host/internal/state/corruption"
-	"github.com/dodona-project/dodona/host/internal/state/flaghistory"
-	"github.com/dodona-project/dodona/host/internal/state/lastresort"
-	"github.com/dodona-project/dodona/host/internal/state/purge"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/healthcheck/lastresort"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/release/callerhealth"
+	"github.com/dodona-project/dodona/host/release/pages"
+	"github.com/dodona-project/dodona/host/release/records"
+	"github.com/dodona-project/dodona/host/service/flaghistory"
+	"github.com/dodona-project/dodona/host/snapshot/watchers"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/corruption"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -89,7 +88,7 @@ func (p *Plane) Delete(tx store.Tx, service string) error {
 		flagIndex(service): flagKey(service, ""), exposureIndex(service): exposureKey(service, ""), ingressIndex(service): IngressPrefix,
 		flaghistory.Index(service): flaghistory.Key(service, ""),
 	} {
-		if _, err := purge.Index(tx, index, prefix, 0); err != nil {
+		if _, err := store.PurgeIndex(tx, index, prefix, 0); err != nil {
 			return err
 		}
 	}
@@ -111,12 +110,12 @@ func deleteSettings(tx store.Tx, service string) error {
 	if _, err := dropSilent(tx, service, func(*statev1.SilentEndpoint) bool { return true }); err != nil {
 		return err
 	}
-	for _, key := range []func(string) string{urgentKey, removedKey, weightsKey, quarantineKey, policyKey, planKey, planningKey, zonesKey, crashesKey, lastresort.Key, sharedKey, templateKey, variantsKey, pages.Key, apperrors.Key} {
+	for _, key := range []func(string) string{urgentKey, removedKey, weightsKey, quarantineKey, policyKey, planKey, planningKey, zonesKey, crashesKey, lastresort.Key, sharedKey, templateKey, variantsKey, pages.Key, records.AppErrorsKey} {
 		if err := tx.Delete(key(service)); err != nil {
 			return err
 		}
 	}
-	if err := cmp.Or(tx.IndexDelete(pendingVariantsIndex, service), callers.Delete(tx, service), watchers.Delete(tx, service)); err != nil {
+	if err := cmp.Or(tx.IndexDelete(pendingVariantsIndex, service), callerhealth.Delete(tx, service), watchers.Delete(tx, service)); err != nil {
 		return err
 	}
 	return tx.IndexDelete(probedIndex, service)

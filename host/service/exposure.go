@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/dodona-project/dodona/host/internal/domain/reports"
+	"github.com/dodona-project/dodona/host/service/reports"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"

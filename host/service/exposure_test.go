@@ -13,9 +13,9 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // exposing is a world with flags f0 to f2, whose wall clock the test moves.

@@ -10,9 +10,9 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"pgregory.net/rapid"
 
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/routing/match"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
-	"github.com/dodona-project/dodona/sdk/dona/match"
 )
 
 func TestLimitsOfRules(t *testing.T) {
@@ -49,7 +49,7 @@ func oneRule(op donav1.TargetingRule_Operator, values ...string) *donav1.FlagRul
 // The host refuses what the golden table of operators calls refused, at the same
 // field, and nothing else of it.
 func TestOperators(t *testing.T) {
-	text, err := os.ReadFile("../../sdk/dona/match/testdata/operators.json")
+	text, err := os.ReadFile("../../internal/routing/match/testdata/operators.json")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,15 +6,15 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/check"
+	"github.com/dodona-project/dodona/host/healthcheck"
 	"github.com/dodona-project/dodona/host/store"
 )
 
 // Plane implements check.Plane: a service whose policy has a probe has its
 // endpoints checked.
-var _ check.Plane = (*Plane)(nil)
+var _ healthcheck.Plane = (*Plane)(nil)
 
-// CheckPlane is the plane's name in host/check.
+// CheckPlane is the plane's name in host/healthcheck.
 const CheckPlane = "service"
 
 // listProbed keeps the list of services whose policy has a probe.
@@ -41,23 +41,23 @@ func (p *Plane) Scopes(tx store.ReadTx) ([]string, error) {
 
 // Scope says how a service's endpoints are checked. Its version moves with the
 // head, which every change of an endpoint or of the policy writes.
-func (p *Plane) Scope(tx store.ReadTx, service string) (check.Scope, error) {
+func (p *Plane) Scope(tx store.ReadTx, service string) (healthcheck.Scope, error) {
 	head, err := tx.Get(headKey(service))
 	if err != nil {
-		return check.Scope{}, err
+		return healthcheck.Scope{}, err
 	}
 	policy, err := p.Policy(tx, service)
-	return check.Scope{Version: head.Version, Probe: policy.GetProbe(), Config: policy.GetProbeConfig()}, err
+	return healthcheck.Scope{Version: head.Version, Probe: policy.GetProbe(), Config: policy.GetProbeConfig()}, err
 }
 
 // Targets lists a service's endpoints that do not drain: those that do are about
 // to go by themselves.
-func (p *Plane) Targets(tx store.ReadTx, service string) ([]check.Target, error) {
+func (p *Plane) Targets(tx store.ReadTx, service string) ([]healthcheck.Target, error) {
 	endpoints, err := p.endpointStates(tx, service)
 	if err != nil {
 		return nil, err
 	}
-	targets := make([]check.Target, 0, len(endpoints))
+	targets := make([]healthcheck.Target, 0, len(endpoints))
 	for _, e := range endpoints {
 		ep := e.message
 		if ep.Draining {
@@ -67,7 +67,7 @@ func (p *Plane) Targets(tx store.ReadTx, service string) ([]check.Target, error)
 		if len(ep.Labels) > 0 {
 			labels, _ = json.Marshal(ep.Labels) // strings always marshal
 		}
-		targets = append(targets, check.Target{
+		targets = append(targets, healthcheck.Target{
 			ID: e.id, Address: ep.Endpoint.Address, RegisteredMs: ep.RegisteredMs, Out: ep.Out,
 			Variant: ep.Endpoint.Variant, Region: ep.Endpoint.Region, Labels: string(labels),
 		})

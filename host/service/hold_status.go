@@ -8,9 +8,9 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
-	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 // holdWarnings names the variants that are held with nothing planned for them, or those that keep

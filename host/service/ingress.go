@@ -13,10 +13,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/sdk/dona/ingress"
+	"github.com/dodona-project/dodona/internal/routing/ingressrule"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // IngressPrefix is the store prefix of all ingress rules.
@@ -35,14 +35,14 @@ func checkIngress(req *donav1.SetIngressRequest) error {
 	if err := refusal.Check("service", limits.Service(req.GetService())); err != nil {
 		return err
 	}
-	if err := refusal.Check("host", grammar(req.GetHost(), ingress.CheckHost(req.GetHost()))); err != nil {
+	if err := refusal.Check("host", grammar(req.GetHost(), ingressrule.CheckHost(req.GetHost()))); err != nil {
 		return err
 	}
 	if req.GetPathPrefix() != "" { // empty is /
 		if len(req.GetPathPrefix()) > limits.PathPrefixLen {
 			return refusal.Field("path_prefix", "has %d bytes; the limit is %d", len(req.GetPathPrefix()), limits.PathPrefixLen)
 		}
-		if err := refusal.Check("path_prefix", grammar(req.GetPathPrefix(), ingress.CheckPrefix(req.GetPathPrefix()))); err != nil {
+		if err := refusal.Check("path_prefix", grammar(req.GetPathPrefix(), ingressrule.CheckPrefix(req.GetPathPrefix()))); err != nil {
 			return err
 		}
 	}

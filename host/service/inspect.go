@@ -3,8 +3,7 @@ package service
 import (
 	"cmp"
 
-	"github.com/dodona-project/dodona/host/internal/state/apperrors"
-	"github.com/dodona-project/dodona/host/internal/state/rollouts"
+	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -14,7 +13,7 @@ import (
 func inspects(tx store.ReadTx, service string, inRollout bool) (bool, error) {
 	var latest statev1.Rollout
 	if inRollout {
-		if err := rollouts.LoadOptional(tx, rollouts.Key(service), &latest); err != nil {
+		if err := records.LoadOptional(tx, records.Key(service), &latest); err != nil {
 			return false, err
 		}
 	}
@@ -22,7 +21,7 @@ func inspects(tx store.ReadTx, service string, inRollout bool) (bool, error) {
 	var history statev1.VariantHistory
 	_, templateErr := loadDerived(tx, templateKey(service), &template)
 	_, err := loadDerived(tx, variantsKey(service), &history)
-	return rollouts.Inspects(&latest, &template, &history), cmp.Or(templateErr, err)
+	return records.Inspects(&latest, &template, &history), cmp.Or(templateErr, err)
 }
 
 // registerInspect records the inspect setting of an endpoint. As with bake, a later version can change
@@ -49,16 +48,16 @@ func reportErrors(tx store.Tx, service, variant string, counts *donav1.ErrorCoun
 	case err != nil:
 		return err
 	case !inspect:
-		return apperrors.Clear(tx, service)
+		return records.ClearAppErrors(tx, service)
 	}
-	return apperrors.Report(tx, service, variant, counts, isFirst)
+	return records.ReportAppErrors(tx, service, variant, counts, isFirst)
 }
 
 // noteInspectChange publishes a new snapshot if the next template, which may be nil, changes the setting.
 func (p *Plane) noteInspectChange(tx store.Tx, service string, next *donav1.StartRolloutRequest) error {
 	current, currentErr := inspects(tx, service, false)
 	history, err := p.VariantHistory(tx, service)
-	if err := cmp.Or(currentErr, err); err != nil || current == rollouts.Inspects(nil, next, history) {
+	if err := cmp.Or(currentErr, err); err != nil || current == records.Inspects(nil, next, history) {
 		return err
 	}
 	return p.Republish(tx, service)

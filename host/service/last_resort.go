@@ -8,10 +8,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/internal/domain/planner"
-	"github.com/dodona-project/dodona/host/internal/state/lastresort"
+	"github.com/dodona-project/dodona/host/healthcheck/lastresort"
+	"github.com/dodona-project/dodona/host/planner"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/planweight"
+	"github.com/dodona-project/dodona/internal/routing/plan"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"github.com/dodona-project/dodona/sdk/dona/digest"
@@ -79,7 +79,7 @@ func (p *Plane) addLastResort(tx store.ReadTx, s *Snapshot) error {
 	}
 	s.degraded = cmp.Or(s.fallBack(r), excluded)
 	// Even an empty last resort permits the endpoints that the plan excludes.
-	if len(r.Endpoints)+len(r.Variants) == 0 && !planweight.MayExclude(c.Plan) {
+	if len(r.Endpoints)+len(r.Variants) == 0 && !plan.MayExclude(c.Plan) {
 		return nil
 	}
 	watched := cmp.Or(s.watched, s).Config
@@ -92,7 +92,7 @@ func (p *Plane) addLastResort(tx store.ReadTx, s *Snapshot) error {
 // exclusionNote names a variant that should serve, but whose endpoints the plan excludes. Without
 // weights, it is enough that any variant can serve.
 func exclusionNote(c *donav1.ConfigSnapshot) (note string) {
-	if !planweight.MayExclude(c.Plan) {
+	if !plan.MayExclude(c.Plan) {
 		return ""
 	}
 	serving := servingVariants(c)

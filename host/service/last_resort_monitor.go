@@ -9,11 +9,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/dodona-project/dodona/host/internal/state/corruption"
-	"github.com/dodona-project/dodona/host/internal/state/lastresort"
-	"github.com/dodona-project/dodona/host/internal/support/alarm"
+	"github.com/dodona-project/dodona/host/healthcheck/lastresort"
+	"github.com/dodona-project/dodona/host/internal/alarm"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/planweight"
+	"github.com/dodona-project/dodona/host/store/corruption"
+	"github.com/dodona-project/dodona/internal/routing/plan"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -143,11 +143,11 @@ func (m *LastResortMonitor) readService(tx store.ReadTx, name string) error {
 	_, headErr := load(tx, headKey(name), &head)
 	state, stateErr := lastresort.Load(tx, name)
 	healthy, splitErr := m.plane.splitServes(tx, name, &head)
-	plan, planErr := m.plane.Plan(tx, name)
+	stored, planErr := m.plane.Plan(tx, name)
 	if err := errors.Join(headErr, stateErr, splitErr, planErr); err != nil {
 		return err
 	}
-	healthy = healthy && !planweight.MayExclude(plan.Plan)
+	healthy = healthy && !plan.MayExclude(stored.Plan)
 	next := &monitored{state: state, retained: time.UnixMilli(head.LastEndpointMs)}
 	if len(state.Silent) > 0 {
 		var err error

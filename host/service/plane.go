@@ -1,6 +1,6 @@
 // Package service stores the state of the service plane (endpoints, flags, weights,
 // quarantine, residency and strategy) and builds the snapshots that clients route by.
-// host/api, host/session, host/rollout and host/delivery call [Plane] inside their
+// host/api, host/session, host/release/rollout and host/delivery call [Plane] inside their
 // transactions.
 //
 // [Plane.Build] returns the same snapshot for a revision on every host, and [Delta] compares
@@ -23,11 +23,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/internal/state/regions"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/residency/regions"
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	"github.com/dodona-project/dodona/sdk/dona/digest"
 )
 

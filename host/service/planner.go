@@ -14,8 +14,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/dodona-project/dodona/host/internal/domain/planner"
-	"github.com/dodona-project/dodona/host/internal/state/regions"
+	"github.com/dodona-project/dodona/host/planner"
+	"github.com/dodona-project/dodona/host/residency/regions"
 	"github.com/dodona-project/dodona/host/store"
 )
 

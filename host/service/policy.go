@@ -14,11 +14,10 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/internal/domain/planner"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/planner"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/upstreamtimeout"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // DefaultStrategy is the strategy plugin of a service whose policy names none.
@@ -193,7 +192,7 @@ func checkPolicy(req *donav1.SetServicePolicyRequest) error {
 	if err := checkReporters(req); err != nil {
 		return err
 	}
-	if ms, most := int64(req.GetUpstreamTimeoutMs()), upstreamtimeout.Max.Milliseconds(); ms > most {
+	if ms, most := int64(req.GetUpstreamTimeoutMs()), limits.MaxUpstreamTimeout.Milliseconds(); ms > most {
 		return refusal.Field("upstream_timeout_ms", "must be at most %d, got %d", most, ms)
 	}
 	if req.ClearResidency && req.Residency != nil {

@@ -7,8 +7,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/internal/domain/pages"
-	"github.com/dodona-project/dodona/host/internal/state/rollouts"
+	"github.com/dodona-project/dodona/host/release/pages"
+	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -24,10 +24,10 @@ func rehearsalSettings(tx store.ReadTx, service string, weights []*donav1.Varian
 		return settingsOfTemplate(&template), nil
 	}
 	var r statev1.Rollout
-	if err := rollouts.LoadOptional(tx, rollouts.Key(service), &r); err != nil || !r.Spec.GetRehearse() {
+	if err := records.LoadOptional(tx, records.Key(service), &r); err != nil || !r.Spec.GetRehearse() {
 		return settingsOfTemplate(&template), err
 	}
-	accepted, err := rollouts.AcceptedIn(tx, &r)
+	accepted, err := records.AcceptedIn(tx, &r)
 	return &donav1.RehearsalSettings{
 		Exclude:       slices.Compact(slices.Sorted(slices.Values(slices.Concat(template.RehearseExclude, r.Spec.RehearseExclude)))),
 		CanaryVariant: r.Spec.CanaryVariant, StableVariant: r.Spec.StableVariant, Accepted: accepted,

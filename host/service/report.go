@@ -6,8 +6,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/dodona-project/dodona/host/internal/domain/callers"
-	"github.com/dodona-project/dodona/host/internal/domain/reports"
+	"github.com/dodona-project/dodona/host/release/callerhealth"
+	"github.com/dodona-project/dodona/host/service/reports"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -20,7 +20,7 @@ type CallCounter interface {
 // Reports counts client reports. It is safe for concurrent use.
 type Reports struct {
 	// Observe is called for each service of a counted report. Optional; set it before the first.
-	Observe func(callers.Report)
+	Observe func(callerhealth.Report)
 
 	ingester *reports.Ingester
 }
@@ -30,7 +30,7 @@ func NewReports(plane *Plane, counter CallCounter, wall func() time.Time, reg pr
 	r := new(Reports)
 	r.ingester = reports.New(reports.Options{
 		Store: plane.store, Audit: plane.audit, Host: plane.host, Services: reportRecords{plane}, Counter: counter, Wall: wall, Metrics: reg,
-		Observe: func(report callers.Report) {
+		Observe: func(report callerhealth.Report) {
 			if r.Observe != nil {
 				r.Observe(report)
 			}

@@ -3,9 +3,9 @@ package service
 import (
 	"time"
 
-	"github.com/dodona-project/dodona/host/internal/domain/reports"
-	"github.com/dodona-project/dodona/host/internal/state/corruption"
+	"github.com/dodona-project/dodona/host/service/reports"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/corruption"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )

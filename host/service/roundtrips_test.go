@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/dodona-project/dodona/host/check"
+	"github.com/dodona-project/dodona/host/healthcheck"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
 )
@@ -108,7 +108,7 @@ func TestRoundTripsAreFew(t *testing.T) {
 		t.Fatal(err)
 	}
 	few("collect")
-	b := check.New(check.Options{Store: st, Planes: map[string]check.Plane{service.CheckPlane: plane}, Rules: check.DefaultRules(30*time.Second, time.Second)})
+	b := healthcheck.New(healthcheck.Options{Store: st, Planes: map[string]healthcheck.Plane{service.CheckPlane: plane}, Rules: healthcheck.DefaultRules(30*time.Second, time.Second)})
 	if err := b.Look(t.Context(), true); err != nil {
 		t.Fatal(err)
 	}

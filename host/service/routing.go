@@ -9,7 +9,7 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/sdk/shared/flagrule"
+	"github.com/dodona-project/dodona/internal/spec/flagrule"
 )
 
 // servingVariants returns the variants of a snapshot that can receive a request.

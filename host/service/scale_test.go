@@ -14,11 +14,11 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/dodona-project/dodona/host/check"
-	"github.com/dodona-project/dodona/host/internal/testing/storemeter"
+	"github.com/dodona-project/dodona/host/healthcheck"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/storemeter"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -51,7 +51,7 @@ func withBackground(t *testing.T, services, endpoints int, test func(t *testing.
 		defer feeds.Close()
 		b.watcher, err = feeds.Subscribe("web", snapshot.Watcher{})
 		must(t, err)
-		checks := check.New(check.Options{Store: b.meter, Planes: map[string]check.Plane{service.CheckPlane: plane}, Rules: check.DefaultRules(30*time.Second, time.Second)})
+		checks := healthcheck.New(healthcheck.Options{Store: b.meter, Planes: map[string]healthcheck.Plane{service.CheckPlane: plane}, Rules: healthcheck.DefaultRules(30*time.Second, time.Second)})
 		var loops sync.WaitGroup
 		t.Cleanup(loops.Wait)
 		loops.Go(func() { _ = checks.Run(t.Context()) })

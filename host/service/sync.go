@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/host/internal/state/lastresort"
-	"github.com/dodona-project/dodona/host/internal/state/regions"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/healthcheck/lastresort"
+	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/residency/regions"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"

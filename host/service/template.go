@@ -8,13 +8,12 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/internal/domain/rolling"
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/upstreamtimeout"
+	"github.com/dodona-project/dodona/internal/spec/flagrule"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
-	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 func templateKey(service string) string { return "svc/" + service + "/template" }
@@ -92,7 +91,7 @@ func (p *Plane) DefaultToAutomatic(tx store.Tx, service, actor string, updating 
 	if manual, err := p.routedManually(tx, service, updating); err != nil || manual {
 		return err
 	}
-	return p.makeAutomatic(tx, service, actor, "a controller turned on automatic rollouts", rolling.DefaultEvidenceWaitSeconds)
+	return p.makeAutomatic(tx, service, actor, "a controller turned on automatic rollouts", records.DefaultEvidenceWaitSeconds)
 }
 
 // routedManually reports whether a service has rollout settings, a routing flag, or several variants
@@ -136,7 +135,7 @@ func (p *Plane) makeAutomatic(tx store.Tx, service, actor, reason string, eviden
 		changed = append(changed, "service")
 	}
 	if proto.Size(policy.Policy) == 0 { // the proxies of the previous release have a shorter default
-		policy.Policy.UpstreamTimeoutMs = uint32(upstreamtimeout.Initial.Milliseconds())
+		policy.Policy.UpstreamTimeoutMs = uint32(limits.InitialUpstreamTimeout.Milliseconds())
 	}
 	policy.Policy.HoldNewVariants = true
 	if err := p.PutRolloutTemplate(tx, service, template); err != nil {

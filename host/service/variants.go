@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/internal/domain/lifecycle"
-	"github.com/dodona-project/dodona/host/internal/state/bakes"
+	"github.com/dodona-project/dodona/host/release/lifecycle"
+	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -84,7 +84,7 @@ func sameRouting(a, b *statev1.VariantHistory) bool {
 	sameVariants := slices.Equal(retiredVariants(a), retiredVariants(b)) && maps.EqualFunc(a.Updates, b.Updates, sameProxies)
 	sameVariants = sameVariants && slices.Equal(trustedVariants(a), trustedVariants(b))
 	sameTests := proto.Equal(a.Suspicions.GetWatch(), b.Suspicions.GetWatch())
-	sameSettings := bakes.SameRouting(a.Bake, b.Bake) && a.RegisteredInspect == b.RegisteredInspect
+	sameSettings := records.SameBakeRouting(a.Bake, b.Bake) && a.RegisteredInspect == b.RegisteredInspect
 	return sameVariants && sameTests && sameSettings
 }
 

@@ -6,8 +6,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/internal/domain/pages"
-	"github.com/dodona-project/dodona/host/internal/state/flaghistory"
+	"github.com/dodona-project/dodona/host/release/pages"
+	"github.com/dodona-project/dodona/host/service/flaghistory"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"

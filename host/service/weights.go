@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/internal/domain/rolling"
+	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -60,9 +60,9 @@ func fitToEndpoints(weights []*donav1.VariantWeight, c *donav1.ConfigSnapshot, h
 			count[e.Variant]++
 		}
 	}
-	pods := rolling.Pods{Canary: count[canary.Variant], Stable: count[stable.Variant]}
+	pods := records.Pods{Canary: count[canary.Variant], Stable: count[stable.Variant]}
 	if canary.UnderAnalysis {
-		pods.Proxies = int(rolling.Update(history, canary.Variant).GetJoinedProxies())
+		pods.Proxies = int(records.RollingUpdate(history, canary.Variant).GetJoinedProxies())
 	}
 	step := cmp.Or(canary.BasisPoints, canary.Weight*100)
 	share := pods.Split(step)

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/corruption"
 )
 
 // RecordXDSCallers adds actors, by service, to the next audit summary as callers that

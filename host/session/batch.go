@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/store"
 )
 

@@ -11,7 +11,7 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"pgregory.net/rapid"
 
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"

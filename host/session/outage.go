@@ -4,9 +4,9 @@ import (
 	"errors"
 	"time"
 
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/protocol"
 )
 
 // watchStore is given the result of each sweep. A host that cannot use a shared store for
@@ -22,7 +22,7 @@ func (r *Registry) watchStore(sweepErr error) {
 	case time.Since(r.failingSince) >= r.rules.TTL():
 		r.failingSince = time.Now()
 		r.evicted.Store(true)
-		r.stopStreams(&refusal.Error{Kind: refusal.Unavailable, Reason: "store", Cause: reason.StoreUnavailable,
+		r.stopStreams(&refusal.Error{Kind: refusal.Unavailable, Reason: "store", Cause: protocol.StoreUnavailable,
 			Text: "the store is unavailable, so this host cannot renew the lease; register with another host"})
 	}
 }

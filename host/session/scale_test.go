@@ -9,9 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/dodona-project/dodona/host/internal/testing/storemeter"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/storemeter"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

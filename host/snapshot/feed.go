@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/dodona-project/dodona/host/internal/support/crash"
+	"github.com/dodona-project/dodona/host/internal/crash"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/backoff"
+	"github.com/dodona-project/dodona/internal/process/backoff"
 )
 
 // A feed keeps one name ready. Its goroutine alone builds and publishes; watchers

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/dodona-project/dodona/host/internal/support/crash"
-	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/internal/crash"
+	"github.com/dodona-project/dodona/host/internal/refusal"
 )
 
 // A Sender is the server's side of a watch: a grpc.ServerStream is one.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/routing/mirror"
 	"github.com/dodona-project/dodona/sdk/dona/digest"
-	"github.com/dodona-project/dodona/sdk/dona/mirror"
 )
 
 // services is a small plane: a service is a set of endpoint ids under a head.

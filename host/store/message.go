@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/internal/state/oldrecords"
+	"github.com/dodona-project/dodona/host/store/oldrecords"
 )
 
 // ErrDamaged is what the error of a [Load] wraps whose record does not parse. It

@@ -16,11 +16,11 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/dodona-project/dodona/internal/protocol/handshake"
+	"github.com/dodona-project/dodona/internal/text/line"
 	"github.com/dodona-project/dodona/plugins"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
-	"github.com/dodona-project/dodona/sdk/plugin/line"
-	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
 
 // Bounds of an answer.
@@ -181,7 +181,7 @@ func (f *Facade) Preflight(ctx context.Context, plugin string, req *pluginv1.Eva
 
 // PreflightResult returns the measurement behind Preflight. It is zero if there is none.
 func (f *Facade) PreflightResult(ctx context.Context, plugin string, req *pluginv1.EvaluateRequest) (m Measurement) {
-	if f.caller.Capable(plugins.ID{Kind: plugins.KindAnalysis, Name: plugin}, wire.CapabilityPreflight) {
+	if f.caller.Capable(plugins.ID{Kind: plugins.KindAnalysis, Name: plugin}, handshake.CapabilityPreflight) {
 		req = proto.CloneOf(req)
 		req.Preflight = true
 		m, _ = f.Evaluate(ctx, plugin, req) // the rollout reports an unavailable plugin
@@ -193,7 +193,7 @@ func (f *Facade) PreflightResult(ctx context.Context, plugin string, req *plugin
 // a query for it needs no bound. It is known once the plugin was seen; call it
 // after Validate.
 func (f *Facade) OwnVerdict(plugin string) bool {
-	return f.caller.Capable(plugins.ID{Kind: plugins.KindAnalysis, Name: plugin}, wire.CapabilityVerdict)
+	return f.caller.Capable(plugins.ID{Kind: plugins.KindAnalysis, Name: plugin}, handshake.CapabilityVerdict)
 }
 
 // External reports whether a plugin is the user's own, as one that overrides a built-in is.

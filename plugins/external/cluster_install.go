@@ -13,19 +13,19 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/internal/text/atomicfile"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/lock"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/shared/atomicfile"
 )
 
 // A trial is a version that started, and the configurations that it accepted.
-type trial struct {
+type trialInput struct {
 	manifest *donav1.PluginManifest
 	configs  []plugins.Instance
 }
 
-func (t trial) equal(other trial) bool {
+func (t trialInput) equal(other trialInput) bool {
 	return proto.Equal(t.manifest, other.manifest) &&
 		slices.EqualFunc(t.configs, other.configs, func(a, b plugins.Instance) bool { return proto.Equal(a.Config, b.Config) })
 }
@@ -83,7 +83,7 @@ func (m *Member) stage(ctx context.Context, manifest *donav1.PluginManifest, use
 	}
 	file.Version = manifest.Version
 	s.entry = lock.Entry{Name: manifest.Name, Version: manifest.Version, Kind: manifest.Kind, Platforms: map[string]string{Platform: file.Digest}}
-	if t := (trial{manifest, configs}); t.equal(m.lastTrial) {
+	if t := (trialInput{manifest, configs}); t.equal(m.lastTrial) {
 		file.Program.Close()
 	} else if err = m.Host.TryCandidate(ctx, s.id, file, configs, use); err == nil {
 		m.lastTrial = t
@@ -95,7 +95,7 @@ func (m *Member) stage(ctx context.Context, manifest *donav1.PluginManifest, use
 // last, so a failure or crash leaves the previous version in place.
 func (m *Member) install(ctx context.Context, p *donav1.SignedPlugin, manifest *donav1.PluginManifest, old installation) error {
 	s, err := m.stage(ctx, manifest, func(*plugins.Candidate) {})
-	if m.lastTrial = (trial{}); err != nil {
+	if m.lastTrial = (trialInput{}); err != nil {
 		return err
 	}
 	if old.plugin != nil && old.id != s.id { // this member missed a removal

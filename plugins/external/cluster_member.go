@@ -14,12 +14,12 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/internal/backoff"
-	"github.com/dodona-project/dodona/internal/plugintrial"
+	"github.com/dodona-project/dodona/internal/process/backoff"
+	"github.com/dodona-project/dodona/internal/text/line"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/lock"
+	"github.com/dodona-project/dodona/plugins/trial"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/plugin/line"
 )
 
 const (
@@ -45,8 +45,8 @@ type Member struct {
 	Host     *plugins.Host
 	Reload   func(ctx context.Context, kind plugins.Kind, name string) error // rereads the settings first
 	Cluster  Cluster
-	Mirror   bool                 // keep the artifacts of all platforms and of previous versions, for other members
-	Targets  []plugintrial.Source // of the calls on which a new version is tried
+	Mirror   bool           // keep the artifacts of all platforms and of previous versions, for other members
+	Targets  []trial.Source // of the calls on which a new version is tried
 	Logger   hclog.Logger
 
 	wanted    atomic.Pointer[donav1.SyncPluginsReply]
@@ -55,7 +55,7 @@ type Member struct {
 	interrupt context.CancelFunc   // of the Sync call in flight
 
 	// Used only by reconcile.
-	lastTrial trial
+	lastTrial trialInput
 	failures  map[any]failure
 }
 

@@ -13,10 +13,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/plugintrial"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/lock"
 	"github.com/dodona-project/dodona/plugins/runner"
+	"github.com/dodona-project/dodona/plugins/trial"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -28,7 +28,7 @@ func (m *Member) trial(ctx context.Context, task *donav1.PluginTask) (warning st
 		return "", err
 	}
 	id := plugins.ID{Kind: plugins.Kind(manifest.Kind), Name: manifest.Name}
-	targets := map[plugins.ID][]plugintrial.Target{}
+	targets := map[plugins.ID][]trial.Target{}
 	for _, source := range m.Targets {
 		found, err := source.Targets(ctx, id)
 		if err != nil {
@@ -38,7 +38,7 @@ func (m *Member) trial(ctx context.Context, task *donav1.PluginTask) (warning st
 			targets[t.Plugin] = append(targets[t.Plugin], t)
 		}
 	}
-	var upgrade plugintrial.Upgrade
+	var upgrade trial.Upgrade
 	compare := func(plugin plugins.ID) func(*plugins.Candidate) {
 		return func(candidate *plugins.Candidate) {
 			if len(targets[plugin]) > 0 {
@@ -47,7 +47,7 @@ func (m *Member) trial(ctx context.Context, task *donav1.PluginTask) (warning st
 			}
 		}
 	}
-	m.lastTrial = trial{}
+	m.lastTrial = trialInput{}
 	s, err := m.stage(ctx, manifest, compare(id))
 	if err != nil {
 		return "", err

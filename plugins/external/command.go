@@ -17,10 +17,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/spec/backend"
+	"github.com/dodona-project/dodona/internal/text/atomicfile"
 	"github.com/dodona-project/dodona/plugins/image"
 	"github.com/dodona-project/dodona/plugins/lock"
-	"github.com/dodona-project/dodona/sdk/shared/atomicfile"
-	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
 // A command is stored as DIR/_commands/NAME/command.json, next to a copy of its program

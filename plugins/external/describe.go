@@ -16,10 +16,10 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/dodona-project/dodona/internal/text/line"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/runner"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
-	"github.com/dodona-project/dodona/sdk/plugin/line"
 )
 
 // Limits of asking files what they are.

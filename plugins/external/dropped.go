@@ -16,11 +16,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/dodona-project/dodona/internal/shellword"
+	"github.com/dodona-project/dodona/internal/protocol/handshake"
+	"github.com/dodona-project/dodona/internal/text/shellword"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/image"
 	"github.com/dodona-project/dodona/plugins/lock"
-	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
 
 // A dropped file was copied into the directory instead of being installed. It is DIR/<name>, or
@@ -196,7 +196,7 @@ func hasCookie(f *file) bool {
 
 func containsCookie(f io.ReaderAt) bool {
 	const step = 1 << 20
-	cookie := []byte(wire.CookieValue)
+	cookie := []byte(handshake.CookieValue)
 	chunk := make([]byte, step+len(cookie))
 	for offset := int64(0); offset < image.MaxSize; offset += step {
 		n, err := f.ReadAt(chunk, offset)

@@ -6,8 +6,8 @@ import (
 	"os"
 	"syscall"
 
+	"github.com/dodona-project/dodona/internal/text/secretfile"
 	"github.com/dodona-project/dodona/plugins/lock"
-	"github.com/dodona-project/dodona/sdk/shared/secretfile"
 )
 
 // statLock follows a lock that is a link within the directory, as in a ConfigMap volume.

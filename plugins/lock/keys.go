@@ -8,7 +8,7 @@ import (
 	"encoding/pem"
 	"fmt"
 
-	"github.com/dodona-project/dodona/sdk/shared/secretfile"
+	"github.com/dodona-project/dodona/internal/text/secretfile"
 )
 
 const maxKeyFile = 64 << 10

@@ -19,7 +19,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/dodona-project/dodona/sdk/shared/atomicfile"
+	"github.com/dodona-project/dodona/internal/text/atomicfile"
 )
 
 // Name is what the file is called, in the directory of plugins.

@@ -8,8 +8,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/dodona-project/dodona/sdk/shared/units"
-	"github.com/dodona-project/dodona/sdk/shared/yamldoc"
+	"github.com/dodona-project/dodona/internal/text/units"
+	"github.com/dodona-project/dodona/internal/text/yamldoc"
 )
 
 // maxProblems is how many an error lists.

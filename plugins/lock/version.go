@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/dodona-project/dodona/sdk/shared/semver"
+	"github.com/dodona-project/dodona/internal/text/semver"
 )
 
 // A Version is a semantic version (2.0.0 of the standard). The zero value is none.

@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/internal/planweight"
+	"github.com/dodona-project/dodona/internal/routing/plan"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/analysis"
 	"github.com/dodona-project/dodona/plugins/probe"
@@ -80,7 +80,7 @@ func excludedCanary(compile func(*pluginv1.CompileRequest) (strategy.Result, err
 		canary.Variant = "v2"
 		result, err := compile(req)
 		endpoint := &donav1.Endpoint{Id: canary.Id, Variant: canary.Variant, Zone: canary.Group, LbWeight: canary.Weight}
-		if err == nil && !planweight.Selects(result.Plan, endpoint) {
+		if err == nil && !plan.Selects(result.Plan, endpoint) {
 			return fmt.Sprintf("the plan gives no traffic to a variant whose only endpoint is in zone %s, so its rollout would wait; "+
 				"keep a weight above zero for one candidate of each variant", canary.Group)
 		}

@@ -15,7 +15,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/dodona-project/dodona/plugins/badplugins"
+	"github.com/dodona-project/dodona/internal/testing/badplugins"
 )
 
 var program *badplugins.Program

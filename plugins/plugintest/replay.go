@@ -7,9 +7,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/internal/plugintrial"
-	"github.com/dodona-project/dodona/internal/replay"
 	"github.com/dodona-project/dodona/plugins"
+	"github.com/dodona-project/dodona/plugins/trial"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -30,12 +29,12 @@ func Replay(ctx context.Context, t Target, q *donav1.AnalysisQuery, records *plu
 	}
 	q = proto.CloneOf(q)
 	q.Provider = s.id.Name
-	if err := cmp.Or(plugintrial.CheckReplayable(s, q), s.Validate(ctx, s.id, q.Config)); err != nil {
+	if err := cmp.Or(trial.CheckReplayable(s, q), s.Validate(ctx, s.id, q.Config)); err != nil {
 		return nil, err
 	}
-	evaluate := plugintrial.Replayer(ctx, s)
+	evaluate := trial.Replayer(ctx, s)
 	for _, record := range records.GetRollouts() {
-		results = append(results, replay.Rollout(record, q, evaluate))
+		results = append(results, trial.ReplayRollout(record, q, evaluate))
 	}
 	return results, ctx.Err()
 }

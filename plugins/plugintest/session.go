@@ -21,15 +21,15 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/dodona-project/dodona/internal/socketdir"
+	"github.com/dodona-project/dodona/internal/process/socketdir"
+	"github.com/dodona-project/dodona/internal/protocol/handshake"
+	"github.com/dodona-project/dodona/internal/text/line"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/internal/lastoutput"
 	"github.com/dodona-project/dodona/plugins/internal/mtls"
 	"github.com/dodona-project/dodona/plugins/runner"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
-	"github.com/dodona-project/dodona/sdk/plugin/line"
-	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
 
 // Clocks of a start, as the host's.
@@ -141,7 +141,7 @@ func (s *session) concurrency() int {
 	if n := int(s.said.GetMaxConcurrency()); n > 0 {
 		return n
 	}
-	return wire.DefaultConcurrency
+	return handshake.DefaultConcurrency
 }
 
 func (s *session) serveLocal() error {
@@ -160,7 +160,7 @@ func (s *session) serveLocal() error {
 
 func dialOptions() []grpc.DialOption {
 	return []grpc.DialOption{
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(wire.MaxMessageLen), grpc.MaxCallSendMsgSize(wire.MaxMessageLen)),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(handshake.MaxMessageLen), grpc.MaxCallSendMsgSize(handshake.MaxMessageLen)),
 		grpc.WithDisableServiceConfig(), grpc.WithDisableRetry(),
 	}
 }
@@ -182,8 +182,8 @@ func (s *session) spawn(ctx context.Context) error {
 		return err
 	}
 	s.client = goplugin.NewClient(&goplugin.ClientConfig{
-		HandshakeConfig:  goplugin.HandshakeConfig{MagicCookieKey: wire.CookieKey, MagicCookieValue: wire.CookieValue},
-		VersionedPlugins: map[int]goplugin.PluginSet{wire.ProtocolVersion: {wire.PluginSet: runner.Connection{}}},
+		HandshakeConfig:  goplugin.HandshakeConfig{MagicCookieKey: handshake.CookieKey, MagicCookieValue: handshake.CookieValue},
+		VersionedPlugins: map[int]goplugin.PluginSet{handshake.ProtocolVersion: {handshake.PluginSet: runner.Connection{}}},
 		RunnerFunc: func(_ hclog.Logger, cmd *exec.Cmd, socketDir string) (goplugin_runner.Runner, error) {
 			p := runner.New(runner.Config{
 				Name: filepath.Base(s.target.path), Path: s.target.path, Args: s.target.args,
@@ -235,10 +235,10 @@ func (s *session) spawn(ctx context.Context) error {
 			return fmt.Errorf("no handshake line on stdout: the process exited with %s", exit)
 		}
 		return fmt.Errorf("no handshake line on stdout within %v", handshakeWait)
-	case s.process.Handshake().Version > wire.ProtocolVersion:
-		return fmt.Errorf("plugin uses protocol %d but the host supports %d: upgrade the host", s.process.Handshake().Version, wire.ProtocolVersion)
-	case s.process.Handshake().Version < wire.ProtocolVersion:
-		return fmt.Errorf("plugin uses protocol %d but the host supports %d: upgrade the plugin", s.process.Handshake().Version, wire.ProtocolVersion)
+	case s.process.Handshake().Version > handshake.ProtocolVersion:
+		return fmt.Errorf("plugin uses protocol %d but the host supports %d: upgrade the host", s.process.Handshake().Version, handshake.ProtocolVersion)
+	case s.process.Handshake().Version < handshake.ProtocolVersion:
+		return fmt.Errorf("plugin uses protocol %d but the host supports %d: upgrade the plugin", s.process.Handshake().Version, handshake.ProtocolVersion)
 	}
 	return err
 }

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/text/line"
 	"github.com/dodona-project/dodona/plugins"
-	"github.com/dodona-project/dodona/sdk/plugin/line"
 )
 
 // checkWait is the most that one check may take.

@@ -1,5 +1,5 @@
 // Package probe calls a probe plugin for one check of a proxy or an endpoint, and validates
-// the response. The host's checker and proxy-checker call it once per attempt, and host/check
+// the response. The host's checker and proxy-checker call it once per attempt, and host/healthcheck
 // decides on health.
 //
 // A fault of the plugin or the host never counts for or against the target. An unavailable
@@ -17,10 +17,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/dodona-project/dodona/internal/text/line"
 	"github.com/dodona-project/dodona/plugins"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
-	"github.com/dodona-project/dodona/sdk/plugin/line"
 )
 
 // Bounds of a check.

@@ -12,7 +12,7 @@ import (
 	goplugin "github.com/hashicorp/go-plugin"
 	"google.golang.org/grpc"
 
-	"github.com/dodona-project/dodona/sdk/plugin/wire"
+	"github.com/dodona-project/dodona/internal/protocol/handshake"
 )
 
 // Environment is the whole environment of a plugin, but for what go-plugin adds, in
@@ -27,14 +27,14 @@ func Environment(private, level string, own map[string]string) []string {
 		return fallback
 	}
 	env := map[string]string{
-		"PATH":           get("PATH", "/usr/local/bin:/usr/bin:/bin"),
-		"HOME":           private,
-		"TMPDIR":         private,
-		"LANG":           get("LANG", "C.UTF-8"),
-		"TZ":             get("TZ", "UTC"),
-		"GOMEMLIMIT":     "512MiB",
-		"GOMAXPROCS":     fmt.Sprint(min(runtime.NumCPU(), 4)),
-		wire.LogLevelEnv: level,
+		"PATH":                get("PATH", "/usr/local/bin:/usr/bin:/bin"),
+		"HOME":                private,
+		"TMPDIR":              private,
+		"LANG":                get("LANG", "C.UTF-8"),
+		"TZ":                  get("TZ", "UTC"),
+		"GOMEMLIMIT":          "512MiB",
+		"GOMAXPROCS":          fmt.Sprint(min(runtime.NumCPU(), 4)),
+		handshake.LogLevelEnv: level,
 	}
 	maps.Copy(env, runtimeNetwork(private, own))
 	maps.Copy(env, own)
@@ -72,7 +72,7 @@ func Dial(client *goplugin.Client) (*grpc.ClientConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	raw, err := protocol.Dispense(wire.PluginSet)
+	raw, err := protocol.Dispense(handshake.PluginSet)
 	if err != nil {
 		_ = protocol.Close()
 		return nil, err

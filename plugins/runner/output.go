@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/dodona-project/dodona/internal/childproc"
+	"github.com/dodona-project/dodona/internal/process/childproc"
 )
 
 const (

@@ -24,9 +24,9 @@ import (
 
 	goplugin "github.com/hashicorp/go-plugin/runner"
 
-	"github.com/dodona-project/dodona/internal/childproc"
+	"github.com/dodona-project/dodona/internal/process/childproc"
+	"github.com/dodona-project/dodona/internal/protocol/handshake"
 	"github.com/dodona-project/dodona/plugins/restrict"
-	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
 
 // readersGrace is how long the pipes are still read after the process is gone
@@ -159,7 +159,7 @@ func (p *Process) Start(context.Context) error {
 	}
 	p.cmd.Stdout, p.cmd.Stderr = p.stdoutW, p.stderrW
 	p.cmd.ExtraFiles = []*os.File{p.lifelineR} // descriptor 3
-	p.cmd.Env = append(p.cmd.Env, wire.LifelineEnv+"=3")
+	p.cmd.Env = append(p.cmd.Env, handshake.LifelineEnv+"=3")
 	p.cmd.SysProcAttr = childproc.Attributes()
 	if p.config.Restrict != nil || p.config.Hidden.Enforced() {
 		p.restrict()

@@ -15,10 +15,10 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/dodona-project/dodona/internal/protocol/handshake"
 	"github.com/dodona-project/dodona/plugins"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
-	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
 
 // Bounds of a plan.
@@ -104,7 +104,7 @@ func (f *Facade) CompileWith(ctx context.Context, plugin string, config *structp
 // maxReply is how long the answer to a request may be, in bytes. A plan names at
 // most the candidates and groups of its request, and may have zone plans.
 func maxReply(req *pluginv1.CompileRequest) int {
-	return min(64<<10+maxZoneBytes+2*proto.Size(req), wire.MaxMessageLen)
+	return min(64<<10+maxZoneBytes+2*proto.Size(req), handshake.MaxMessageLen)
 }
 
 // Validate checks a configuration for the plugin. Errors: plugins.ErrUnknown,

@@ -13,7 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/dodona-project/dodona/sdk/shared/atomicfile"
+	"github.com/dodona-project/dodona/internal/text/atomicfile"
 )
 
 // Seen is a checkpoint: the newest verified head of a chain, with the issue time (Unix

@@ -5,9 +5,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/client/inflight"
+	"github.com/dodona-project/dodona/internal/client/report"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
-	"github.com/dodona-project/dodona/sdk/dona/internal/report"
 )
 
 const (
@@ -52,7 +52,7 @@ func (s *Service) apply(program *decide.Program) {
 func (s *Service) noteRules(st *state) {
 	boundaries := s.held.snapshot.Config().GetBoundaries()
 	s.targets.update(st.program)
-	s.calls.SetRules(&flight.Rules{Program: st.program, Boundaries: boundaries, Stale: st.stale})
+	s.calls.SetRules(&inflight.Rules{Program: st.program, Boundaries: boundaries, Stale: st.stale})
 	rules := report.Rules{Boundaries: boundaries}
 	if isDropped := st.program != s.held.program; !isDropped {
 		rules.Version = st.program.Version()

@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+	"github.com/dodona-project/dodona/internal/client/inflight"
 )
 
 // Classify is for Failure functions that override only some statuses. It returns a
@@ -20,5 +20,5 @@ func Classify(resp *http.Response) (status int, failure bool) {
 	if err != nil {
 		code = uint64(codes.Unknown)
 	}
-	return int(code), flight.GRPCStatus(codes.Code(code)).Failure
+	return int(code), inflight.GRPCStatus(codes.Code(code)).Failure
 }

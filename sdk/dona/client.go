@@ -10,15 +10,15 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/listenerid"
+	"github.com/dodona-project/dodona/internal/client/hosts"
+	"github.com/dodona-project/dodona/internal/client/link"
+	"github.com/dodona-project/dodona/internal/client/mtls"
+	"github.com/dodona-project/dodona/internal/client/report"
+	"github.com/dodona-project/dodona/internal/ingress/sticky"
+	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/spec/name"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
-	"github.com/dodona-project/dodona/sdk/dona/internal/mtls"
-	"github.com/dodona-project/dodona/sdk/dona/internal/report"
-	"github.com/dodona-project/dodona/sdk/dona/internal/sticky"
-	"github.com/dodona-project/dodona/sdk/internal/hosts"
-	"github.com/dodona-project/dodona/sdk/internal/link"
-	"github.com/dodona-project/dodona/sdk/internal/name"
 )
 
 // Client is a connection to the hosts of one deployment. Create it with [Dial], share it within
@@ -28,7 +28,7 @@ type Client struct {
 	hosts     []*host
 	health    *hosts.Set // of hosts, by their place
 	cache     diskCache
-	listener  *listenerid.ID
+	listener  *protocol.ListenerID
 	listening sync.Once // done once listener has an address, or dona proxy will give it one
 	reporter  *report.Reporter
 	reported  atomic.Int64 // the host that failed the latest report, or hosts.None
@@ -85,10 +85,10 @@ func Dial(ctx context.Context, target string, opts ...Option) (*Client, error) {
 	}
 	c := &Client{opts: o, health: hosts.New(len(addresses), o.random),
 		services: map[string]*Service{}, registrations: map[*Registration]struct{}{}}
-	if c.listener = listenerid.FromContext(ctx); c.listener != nil {
+	if c.listener = protocol.ListenerIDFrom(ctx); c.listener != nil {
 		c.listening.Do(func() {})
 	} else {
-		c.listener = new(listenerid.ID)
+		c.listener = new(protocol.ListenerID)
 	}
 	if o.identity != nil {
 		o.credentials = newRolloutCredentials(c)

@@ -4,9 +4,9 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/dodona-project/dodona/internal/client/purpose"
+	"github.com/dodona-project/dodona/internal/client/reqkind"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
-	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
 // recordClient notes that a variant has served the attempt's client. always means that this caller

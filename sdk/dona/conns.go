@@ -13,10 +13,10 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/status"
 
-	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/client/hosts"
+	"github.com/dodona-project/dodona/internal/client/link"
+	"github.com/dodona-project/dodona/internal/protocol"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/internal/hosts"
-	"github.com/dodona-project/dodona/sdk/internal/link"
 )
 
 // shared holds the plaintext connections of this process by address: streams on
@@ -127,7 +127,7 @@ func cachedOnly(stream grpc.ClientStream) bool {
 
 // storeProblem reports whether a host is running but has no current configuration to send.
 func storeProblem(err error) bool {
-	return errors.Is(err, errNoStore) || reason.Info(err).GetReason() == "store"
+	return errors.Is(err, errNoStore) || protocol.ErrorInfo(err).GetReason() == "store"
 }
 
 // stay calls leave when the host gives no answer to a call, from a goroutine of its

@@ -3,17 +3,17 @@ package dona
 import (
 	"context"
 
-	"github.com/dodona-project/dodona/sdk/dona/internal/unit"
+	"github.com/dodona-project/dodona/internal/routing/bucket"
 )
 
 // NewContext returns a context that carries req. [Client.Transport] and package donagrpc use it
 // to route the calls made with that context. Do not modify req's slices afterwards.
 func NewContext(ctx context.Context, req Request) context.Context {
-	return context.WithValue(ctx, unit.RequestKey{}, req)
+	return context.WithValue(ctx, bucket.RequestKey{}, req)
 }
 
 // FromContext returns the request that ctx carries, or an empty one.
 func FromContext(ctx context.Context) Request {
-	req, _ := ctx.Value(unit.RequestKey{}).(Request)
+	req, _ := ctx.Value(bucket.RequestKey{}).(Request)
 	return req
 }

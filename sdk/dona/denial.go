@@ -6,17 +6,17 @@ import (
 
 	"google.golang.org/grpc/status"
 
-	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/client/cache"
+	"github.com/dodona-project/dodona/internal/protocol"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
-	"github.com/dodona-project/dodona/sdk/dona/internal/cache"
 )
 
 // isDenial reports whether a host has ended a watch by a sharing rule or a revocation. The status
 // code does not show that: a load balancer's 403 has the same one.
 func isDenial(err error) bool {
-	cause := reason.Of(err)
-	return cause == reason.NotShared || cause == reason.Revoked
+	cause := protocol.ReasonOf(err)
+	return cause == protocol.NotShared || cause == protocol.Revoked
 }
 
 // accessError is a [*DeniedError] with the host's explanation as its text.
@@ -53,7 +53,7 @@ func (s *Service) deny(err error) {
 		return
 	}
 	denial, revocation := s.denialRecords()
-	if reason.Of(err) == reason.Revoked {
+	if protocol.ReasonOf(err) == protocol.Revoked {
 		denial = revocation
 	}
 	if !changed && dir.Denies(denial) { // a file that has appeared since is another caller's

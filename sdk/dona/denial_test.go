@@ -15,12 +15,12 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/dodona-project/dodona/internal/reason"
-	"github.com/dodona-project/dodona/internal/reason/reasontest"
-	"github.com/dodona-project/dodona/internal/systest"
+	"github.com/dodona-project/dodona/internal/client/donatest"
+	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/testing/reasontest"
+	"github.com/dodona-project/dodona/internal/testing/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
-	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 // rejectWatches ends the open watches. Later ones get err, unless it is nil.
@@ -93,7 +93,7 @@ func TestOtherRejectionsAreOutages(t *testing.T) {
 	for _, rejection := range []error{
 		status.Error(codes.PermissionDenied, "unexpected HTTP status code received from server: 403 (Forbidden)"),
 		status.Error(codes.Unauthenticated, "unexpected HTTP status code received from server: 401 (Unauthorized)"),
-		reasontest.Error(codes.Unauthenticated, reason.StaleCertificate, "the client certificate has expired"),
+		reasontest.Error(codes.Unauthenticated, protocol.StaleCertificate, "the client certificate has expired"),
 	} {
 		h, cache := startHost(t), dona.WithCacheDir(t.TempDir())
 		h.publish(&donav1.ConfigSnapshot{Service: "checkout", Version: 7, LastResort: &donav1.LastResort{Endpoints: []*donav1.LastResortEndpoint{silentEndpoint("v1")}}})

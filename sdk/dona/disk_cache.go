@@ -11,9 +11,9 @@ import (
 
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 
-	"github.com/dodona-project/dodona/internal/backoff"
+	"github.com/dodona-project/dodona/internal/client/cache"
+	"github.com/dodona-project/dodona/internal/process/backoff"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
-	"github.com/dodona-project/dodona/sdk/dona/internal/cache"
 )
 
 // rotationCheck is how often the default cache looks for a CA rotation, if nothing is saved.

@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/client/cache"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
-	"github.com/dodona-project/dodona/sdk/dona/internal/cache"
 )
 
 // TestDiskChild is the process of its own in tests of the snapshots on disk: it

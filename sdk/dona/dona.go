@@ -29,12 +29,12 @@ import (
 	"errors"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/client/inflight"
+	"github.com/dodona-project/dodona/internal/client/report"
+	"github.com/dodona-project/dodona/internal/evidence/classify"
+	"github.com/dodona-project/dodona/internal/routing/plan"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
-	"github.com/dodona-project/dodona/sdk/dona/internal/report"
-	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
 
 // Request and decision types. Their fields and methods are documented in package [decide].
@@ -153,7 +153,7 @@ func (p *Pick) done(o Outcome, route string, sample report.Sample) {
 // neither a success nor a failure, but a rollout counts it as a failure if the wait was
 // unusually long. Report an expired deadline with Done, as a failure.
 func (p *Pick) Abandon(waited time.Duration) {
-	p.reportUncounted(flight.Result{Class: flight.Abandoned, Latency: waited}, false, p.sample(""))
+	p.reportUncounted(inflight.Result{Class: inflight.Abandoned, Latency: waited}, false, p.sample(""))
 	p.abandon(waited)
 }
 
@@ -169,18 +169,18 @@ func (p *Pick) abandon(waited time.Duration) {
 
 // reportUncounted sends the sample of a call that has no outcome in the statistics, unless the
 // pick has ended. It reports whether the hosts count that sample as the call.
-func (p *Pick) reportUncounted(r flight.Result, success bool, sample report.Sample) (isCall bool) {
-	if p.load == nil || !sample.Selected || r.Class == flight.Unreported {
+func (p *Pick) reportUncounted(r inflight.Result, success bool, sample report.Sample) (isCall bool) {
+	if p.load == nil || !sample.Selected || r.Class == inflight.Unreported {
 		return false
 	}
-	if r.Class == flight.Abandoned {
+	if r.Class == inflight.Abandoned {
 		r.Code = classify.Abandoned
 	}
 	if s := p.service; s.ingress.Load().watch != nil { // otherwise the hosts evaluate no samples
 		sample.Uncounted = true
 		isCall = s.client.reporter.Sampled(p.program, p.index, report.Outcome{Success: success, Latency: r.Latency, Code: r.Code}, sample)
 	}
-	return isCall && r.Class != flight.Abandoned
+	return isCall && r.Class != inflight.Abandoned
 }
 
 // discard ends a pick whose request was sent, but whose outcome says nothing about its variant. It
@@ -193,28 +193,28 @@ func (p *Pick) discard() {
 }
 
 // report ends the pick of a tracked call.
-func (p *Pick) report(r flight.Result, sample report.Sample) {
+func (p *Pick) report(r inflight.Result, sample report.Sample) {
 	switch r.Class {
-	case flight.Unreported:
+	case inflight.Unreported:
 		p.discard()
-	case flight.Abandoned:
+	case inflight.Abandoned:
 		p.abandon(r.Latency)
 	default:
-		p.done(Outcome{Success: r.Class == flight.Succeeded, Latency: r.Latency, Code: r.Code}, r.Route, sample)
+		p.done(Outcome{Success: r.Class == inflight.Succeeded, Latency: r.Latency, Code: r.Code}, r.Route, sample)
 	}
 }
 
 func init() {
-	flight.SetOf = func(service any) *flight.Set { return &service.(*Service).calls }
-	flight.Report = func(pick any, r flight.Result) {
+	inflight.SetOf = func(service any) *inflight.Set { return &service.(*Service).calls }
+	inflight.Report = func(pick any, r inflight.Result) {
 		p := pick.(*Pick)
 		sample := p.sample(r.Route)
-		if r.Class == flight.Abandoned {
+		if r.Class == inflight.Abandoned {
 			p.reportUncounted(r, false, sample)
 		}
 		p.report(r, sample)
 	}
-	flight.LastResorts = func(service any) []flight.LastResort { return service.(*Service).lastResorts() }
+	inflight.LastResorts = func(service any) []inflight.LastResort { return service.(*Service).lastResorts() }
 }
 
 // Cancel ends a pick whose request was never sent. No outcome is reported.

@@ -10,9 +10,9 @@ import (
 	"net/http/httptest"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/client/donatest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
-	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 func ExampleService_Pick() {

@@ -15,11 +15,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/client/cache"
+	"github.com/dodona-project/dodona/internal/client/donatest"
+	"github.com/dodona-project/dodona/internal/routing/bucket"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
-	"github.com/dodona-project/dodona/sdk/dona/bucket"
-	"github.com/dodona-project/dodona/sdk/dona/internal/cache"
-	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 func TestFailoverBetweenVariants(t *testing.T) {

@@ -3,8 +3,8 @@ package dona
 import (
 	"slices"
 
-	"github.com/dodona-project/dodona/internal/unitheader"
-	"github.com/dodona-project/dodona/sdk/dona/internal/unit"
+	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/routing/bucket"
 )
 
 // WithUnitForwarding sends each call's unit to the service that it calls, in the header
@@ -13,7 +13,7 @@ import (
 func WithUnitForwarding() Option { return func(o *options) { o.forwardsUnit = true } }
 
 func init() {
-	unit.IsForwardedBy = func(client any) bool { return client.(*Client).opts.forwardsUnit }
+	bucket.IsForwardedBy = func(client any) bool { return client.(*Client).opts.forwardsUnit }
 }
 
 // setUnitHeader replaces or removes the header, because the endpoint trusts this process, and not
@@ -23,13 +23,13 @@ func (a *attempt) setUnitHeader() {
 	h, header := a.hop, a.out.Header
 	var want []string
 	if h.service.client.opts.forwardsUnit && h.request.Unit != "" {
-		want = []string{unitheader.Encode(h.request.Unit)}
+		want = []string{protocol.EncodeUnit(h.request.Unit)}
 	}
 	switch {
-	case header == nil, slices.Equal(header[unitheader.Name], want):
+	case header == nil, slices.Equal(header[protocol.UnitHeader], want):
 	case want == nil:
-		delete(a.writableHeader(), unitheader.Name)
+		delete(a.writableHeader(), protocol.UnitHeader)
 	default:
-		a.writableHeader()[unitheader.Name] = want
+		a.writableHeader()[protocol.UnitHeader] = want
 	}
 }

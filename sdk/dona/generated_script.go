@@ -7,8 +7,8 @@ import (
 	"net/http"
 	"path"
 
-	"github.com/dodona-project/dodona/internal/classify"
-	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
+	"github.com/dodona-project/dodona/internal/client/reqkind"
+	"github.com/dodona-project/dodona/internal/evidence/classify"
 )
 
 // maxEncodedHead limits how much of a compressed body is read for its first bytes.

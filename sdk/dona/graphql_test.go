@@ -11,7 +11,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/evidence/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

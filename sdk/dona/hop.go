@@ -8,11 +8,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/client/inflight"
+	"github.com/dodona-project/dodona/internal/client/purpose"
+	"github.com/dodona-project/dodona/internal/client/reqkind"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
-	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
-	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
 const (
@@ -23,12 +23,12 @@ const (
 
 var (
 	// ErrUpstreamTimeout means that an endpoint made no progress within the upstream timeout.
-	ErrUpstreamTimeout = flight.ErrTimeout
+	ErrUpstreamTimeout = inflight.ErrTimeout
 	// ErrUploadStalled, wrapped in a *RequestError, means that the request body stopped arriving.
-	ErrUploadStalled = flight.ErrUploadStalled
+	ErrUploadStalled = inflight.ErrUploadStalled
 	// ErrVariantWithdrawn ends a stream that was closed because of WithStreamGrace, or
 	// because a boundary, a sharing rule or a revocation now excludes its endpoint.
-	ErrVariantWithdrawn = flight.ErrWithdrawn
+	ErrVariantWithdrawn = inflight.ErrWithdrawn
 )
 
 // RequestError means that an HTTP request was invalid or its body could not be read.

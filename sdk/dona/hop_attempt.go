@@ -13,10 +13,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/proxyhooks"
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
-	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
-	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
+	"github.com/dodona-project/dodona/internal/client/inflight"
+	"github.com/dodona-project/dodona/internal/client/purpose"
+	"github.com/dodona-project/dodona/internal/client/reqkind"
+	"github.com/dodona-project/dodona/internal/protocol/proxyhooks"
 )
 
 // attempt is one HTTP exchange with one endpoint. It also wraps the response body,
@@ -27,7 +27,7 @@ type attempt struct {
 	out  http.Request  // as the endpoint gets it
 	url  url.URL       // with the endpoint's address
 	pick Pick
-	call flight.Call
+	call inflight.Call
 
 	purpose      purpose.Purpose
 	ctx          attemptContext          // used if the request's context is a CancelNotifier
@@ -54,7 +54,7 @@ type attempt struct {
 
 	resp   *http.Response
 	body   io.ReadCloser
-	status flight.Status
+	status inflight.Status
 }
 
 var attempts = sync.Pool{New: func() any { return new(attempt) }}
@@ -91,37 +91,37 @@ func (a *attempt) send(base http.RoundTripper, body io.ReadCloser) (resp *http.R
 		return resp, false, nil
 	}
 	err = a.rootCause(err)
-	how := a.ending(flight.Unreachable)
+	how := a.ending(inflight.Unreachable)
 	if invalidRequest(err) || errors.As(err, new(*detourError)) {
-		how = flight.CallerError
+		how = inflight.CallerError
 		a.pick.Cancel() // nothing was sent
 	}
 	var op *net.OpError
 	unsent := a.connecting.Load() || errors.As(err, &op) && op.Op == "dial"
 	// With TLS, other errors may come from the handshake.
 	a.reached = !unsent && (out.URL.Scheme != "https" || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || strings.Contains(err.Error(), "malformed"))
-	a.hop.exhausted = how == flight.Unreachable && flight.Exhausted(err)
-	blameless := a.hop.exhausted || how == flight.Unreachable && a.wrongProtocol(err, unsent)
+	a.hop.exhausted = how == inflight.Unreachable && inflight.Exhausted(err)
+	blameless := a.hop.exhausted || how == inflight.Unreachable && a.wrongProtocol(err, unsent)
 	if blameless {
 		a.pick.Cancel() // so that end reports nothing
 	}
-	result := a.end(how, flight.Status{})
+	result := a.end(how, inflight.Status{})
 	a.releaseContext()
 	switch {
-	case errors.Is(result.Aborted, ErrUploadStalled), how == flight.Unreachable && result.Class == flight.Unreported:
+	case errors.Is(result.Aborted, ErrUploadStalled), how == inflight.Unreachable && result.Class == inflight.Unreported:
 		return nil, false, &RequestError{ErrUploadStalled}
 	case result.Aborted != nil:
 		return nil, false, result.Aborted
 	case a.upload.failure() != nil:
 		return nil, false, &RequestError{a.upload.failure()}
-	case how == flight.CallerError:
+	case how == inflight.CallerError:
 		return nil, false, &RequestError{err}
 	}
-	if how == flight.Unreachable && unsent && !blameless {
-		a.refused = flight.Refused(err)
+	if how == inflight.Unreachable && unsent && !blameless {
+		a.refused = inflight.Refused(err)
 		a.pick.program.Unreachable(a.pick.index, a.refused)
 	}
-	return nil, how == flight.Unreachable && (unsent || safeMethod(a.req.Method)), err
+	return nil, how == inflight.Unreachable && (unsent || safeMethod(a.req.Method)), err
 }
 
 // wrongProtocol reports whether an endpoint rejected an outside client's choice of protocol.
@@ -227,11 +227,11 @@ func (a *attempt) cancelContext(cause error) {
 }
 
 // ending returns how the caller's side ended the attempt, or otherwise if it did not.
-func (a *attempt) ending(otherwise flight.Ending) flight.Ending {
-	how, interrupted := flight.Interrupted(a.req.Context())
+func (a *attempt) ending(otherwise inflight.Ending) inflight.Ending {
+	how, interrupted := inflight.Interrupted(a.req.Context())
 	if a.upload.failure() != nil {
 		if !a.call.Duplex {
-			return flight.CallerError
+			return inflight.CallerError
 		}
 		interrupted = true // a gRPC caller cancels by resetting its stream
 	}
@@ -243,40 +243,40 @@ func (a *attempt) ending(otherwise flight.Ending) flight.Ending {
 	switch {
 	case !a.grpcDeadline.IsZero() && time.Until(a.grpcDeadline) <= 0:
 		if a.hop.inbound != nil {
-			return flight.Cancelled // outside clients must not be able to cause failures
+			return inflight.Cancelled // outside clients must not be able to cause failures
 		}
-		return flight.Expired
+		return inflight.Expired
 	case interrupted:
 		return how
 	}
 	return otherwise
 }
 
-func (a *attempt) end(how flight.Ending, status flight.Status) flight.Result {
+func (a *attempt) end(how inflight.Ending, status inflight.Status) inflight.Result {
 	result, first := a.call.End(how, status)
 	if !first {
 		return result
 	}
 	if a.pageMovedOn(result) {
-		result.Class = flight.Unreported
+		result.Class = inflight.Unreported
 	}
 	switch {
 	case a.purpose.Allows(purpose.ReportOutcome):
-		sample := a.sample(how == flight.Completed)
+		sample := a.sample(how == inflight.Completed)
 		if a.cacheMiss {
 			a.pick.discard()
 			break
 		}
 		a.noteForTests(result, sample)
-		if result.Class == flight.Abandoned {
+		if result.Class == inflight.Abandoned {
 			a.reportUncounted(result, sample)
 		}
 		a.report(result, sample)
 	case a.purpose == purpose.Opinion:
-		if a.resp != nil && result.Class != flight.Failed { // a copy's body may be left unread
-			result.Class = flight.Succeeded
+		if a.resp != nil && result.Class != inflight.Failed { // a copy's body may be left unread
+			result.Class = inflight.Succeeded
 		}
-		sample := a.sample(how == flight.Completed)
+		sample := a.sample(how == inflight.Completed)
 		a.noteForTests(result, sample)
 		a.endUncounted(result, sample)
 	default:
@@ -290,8 +290,8 @@ const visitorPatience = time.Second
 
 // pageMovedOn reports whether a page has cancelled a read that it no longer needs, such as a
 // prefetch when its tab closes, or a search after the next key.
-func (a *attempt) pageMovedOn(result flight.Result) bool {
-	cancelledEarly := result.Class == flight.Abandoned && result.Latency < visitorPatience
+func (a *attempt) pageMovedOn(result inflight.Result) bool {
+	cancelledEarly := result.Class == inflight.Abandoned && result.Latency < visitorPatience
 	return cancelledEarly && reqkind.IsRead(a.req) && reqkind.IsFromBrowserPage(a.req)
 }
 

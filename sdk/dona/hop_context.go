@@ -5,7 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/dodona-project/dodona/internal/proxyhooks"
+	"github.com/dodona-project/dodona/internal/protocol/proxyhooks"
 )
 
 // attemptContext is context.WithCancelCause that allocates nothing until Done is called.

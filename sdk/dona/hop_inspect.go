@@ -5,14 +5,14 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/classify"
-	"github.com/dodona-project/dodona/internal/shape"
+	"github.com/dodona-project/dodona/internal/client/graphql"
+	"github.com/dodona-project/dodona/internal/client/inspect"
+	"github.com/dodona-project/dodona/internal/client/purpose"
+	"github.com/dodona-project/dodona/internal/client/reqkind"
+	"github.com/dodona-project/dodona/internal/evidence/classify"
+	"github.com/dodona-project/dodona/internal/evidence/shape"
+	"github.com/dodona-project/dodona/internal/routing/hash"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/internal/graphql"
-	"github.com/dodona-project/dodona/sdk/dona/internal/hash"
-	"github.com/dodona-project/dodona/sdk/dona/internal/inspect"
-	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
-	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
 // An inspection is what an attempt reads from its response.

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/dodona-project/dodona/internal/client/inspect"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/internal/inspect"
 )
 
 func inspectedCanary(percent uint32) *donav1.ConfigSnapshot {

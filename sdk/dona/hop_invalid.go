@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
+	"github.com/dodona-project/dodona/internal/client/reqkind"
 )
 
 // invalidRequestErrors start the errors with which net/http rejects a request. They

@@ -3,7 +3,7 @@ package dona
 import (
 	"net/http"
 
-	"github.com/dodona-project/dodona/internal/proxyhooks"
+	"github.com/dodona-project/dodona/internal/protocol/proxyhooks"
 )
 
 func fromMonitor(w http.ResponseWriter) bool {

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/dodona-project/dodona/internal/preview"
+	"github.com/dodona-project/dodona/internal/protocol/preview"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 )
 

@@ -12,10 +12,10 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/dodona-project/dodona/internal/proxyhooks"
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
-	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
-	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
+	"github.com/dodona-project/dodona/internal/client/inflight"
+	"github.com/dodona-project/dodona/internal/client/purpose"
+	"github.com/dodona-project/dodona/internal/client/reqkind"
+	"github.com/dodona-project/dodona/internal/protocol/proxyhooks"
 )
 
 // wrap makes the attempt the body of its response.
@@ -39,19 +39,19 @@ func (a *attempt) wrap(resp *http.Response) {
 	}
 	mayBeGRPC := a.grpcRequest || isGRPC(kind) || isGRPCWeb(kind) // saves two header lookups
 	if a.grpc = mayBeGRPC && hasGRPCStatus(resp); a.grpc {
-		a.status = flight.GRPCStatus(codes.OK)
+		a.status = inflight.GRPCStatus(codes.OK)
 		switch {
 		case resp.Header.Get("Grpc-Status") != "", a.body == http.NoBody:
 			a.endGRPC(resp.Header)
 		case !isGRPCWeb(kind):
 		case !strings.EqualFold(cmp.Or(resp.Header.Get("Content-Encoding"), "identity"), "identity"):
-			a.status = flight.Status{Unreadable: true}
+			a.status = inflight.Status{Unreadable: true}
 		default:
 			a.web = &webFrames{text: strings.HasPrefix(kind, "application/grpc-web-text")}
 		}
 		return
 	}
-	a.status = flight.Status{Code: "200", Failure: resp.StatusCode >= http.StatusInternalServerError}
+	a.status = inflight.Status{Code: "200", Failure: resp.StatusCode >= http.StatusInternalServerError}
 	if resp.StatusCode != http.StatusOK {
 		a.status.Code = strconv.Itoa(resp.StatusCode)
 	}
@@ -70,7 +70,7 @@ func (a *attempt) wrap(resp *http.Response) {
 	} else if strings.HasPrefix(kind, "text/event-stream") {
 		a.call.EventStream()
 	} else if a.body == http.NoBody {
-		a.end(flight.Completed, a.status) // callers often leave an empty body open
+		a.end(inflight.Completed, a.status) // callers often leave an empty body open
 		a.releaseContext()
 	}
 }
@@ -110,11 +110,11 @@ func (a *attempt) Read(p []byte) (int, error) {
 	case eof && a.grpc:
 		a.endGRPC(a.resp.Trailer)
 	case eof && a.status.Failure && a.upload.failure() != nil:
-		a.end(flight.CallerError, a.status)
+		a.end(inflight.CallerError, a.status)
 	case eof:
-		a.end(flight.Completed, a.status)
+		a.end(inflight.Completed, a.status)
 	default:
-		if result := a.end(a.ending(flight.Broken), a.status); result.Aborted != nil {
+		if result := a.end(a.ending(inflight.Broken), a.status); result.Aborted != nil {
 			err = result.Aborted
 		}
 	}
@@ -138,7 +138,7 @@ func (a *attempt) resetEndsRejection(err error) bool {
 }
 
 func (a *attempt) Close() error {
-	a.end(flight.Cancelled, a.status)
+	a.end(inflight.Cancelled, a.status)
 	defer a.recycle()
 	defer a.releaseContext()
 	return a.body.Close()
@@ -147,7 +147,7 @@ func (a *attempt) Close() error {
 // endGRPC ends the attempt with the grpc-status in fields.
 func (a *attempt) endGRPC(fields http.Header) {
 	if a.status.Unreadable {
-		a.end(flight.Completed, a.status)
+		a.end(inflight.Completed, a.status)
 		return
 	}
 	number, err := strconv.ParseUint(fields.Get("Grpc-Status"), 10, 32)
@@ -156,7 +156,7 @@ func (a *attempt) endGRPC(fields http.Header) {
 		code = codes.Unknown
 	}
 	if code == codes.DeadlineExceeded || code == codes.Canceled {
-		if how := a.ending(flight.Completed); how != flight.Completed {
+		if how := a.ending(inflight.Completed); how != inflight.Completed {
 			a.call.Blocked(true) // the endpoint only echoed the caller's deadline
 			a.end(how, a.status)
 			return
@@ -167,16 +167,16 @@ func (a *attempt) endGRPC(fields http.Header) {
 			routes.MarkServed(a.method)
 		}
 	} else if code == codes.Unimplemented && a.hop.inbound != nil && !routes.Served(a.method) {
-		a.end(flight.CallerError, a.status) // outside clients can send any method name
+		a.end(inflight.CallerError, a.status) // outside clients can send any method name
 		return
 	}
-	status := flight.GRPCStatus(code)
+	status := inflight.GRPCStatus(code)
 	if a.hop.failure != nil {
 		resp := *a.resp // a proxy would forward trailers that were added to the original
 		resp.Trailer = fields
 		status.Failure = a.hop.failure(&resp)
 	}
-	a.end(flight.Completed, status)
+	a.end(inflight.Completed, status)
 }
 
 // duplex is the body of a 101 response.

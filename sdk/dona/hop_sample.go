@@ -8,13 +8,13 @@ import (
 	"net/netip"
 	"net/url"
 
-	"github.com/dodona-project/dodona/internal/classify"
-	"github.com/dodona-project/dodona/internal/proxyhooks"
+	"github.com/dodona-project/dodona/internal/client/graphql"
+	"github.com/dodona-project/dodona/internal/client/inflight"
+	"github.com/dodona-project/dodona/internal/client/report"
+	"github.com/dodona-project/dodona/internal/client/reqkind"
+	"github.com/dodona-project/dodona/internal/evidence/classify"
+	"github.com/dodona-project/dodona/internal/protocol/proxyhooks"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
-	"github.com/dodona-project/dodona/sdk/dona/internal/graphql"
-	"github.com/dodona-project/dodona/sdk/dona/internal/report"
-	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
 // keepOperation reads the body of a small GraphQL request, and returns the body to send.
@@ -55,13 +55,13 @@ func (h *hop) handler(req *http.Request) (hash uint32, operation string) {
 
 // reportUncounted reports an attempt that is evidence about its route, but not part of the statistics.
 // The result is that of Pick.reportUncounted.
-func (a *attempt) reportUncounted(result flight.Result, sample report.Sample) (isCall bool) {
-	leftDuringResponse := result.Class == flight.Abandoned && a.resp != nil
+func (a *attempt) reportUncounted(result inflight.Result, sample report.Sample) (isCall bool) {
+	leftDuringResponse := result.Class == inflight.Abandoned && a.resp != nil
 	return !leftDuringResponse && a.pick.reportUncounted(result, a.succeeded(result), sample)
 }
 
 // endUncounted is reportUncounted, and ends the pick.
-func (a *attempt) endUncounted(result flight.Result, sample report.Sample) {
+func (a *attempt) endUncounted(result inflight.Result, sample report.Sample) {
 	if a.reportUncounted(result, sample) {
 		a.pick.Cancel()
 	} else {
@@ -69,12 +69,12 @@ func (a *attempt) endUncounted(result flight.Result, sample report.Sample) {
 	}
 }
 
-func (a *attempt) hung(result flight.Result) bool {
-	return result.Class == flight.Abandoned && result.Latency >= classify.MinHang && a.resp == nil
+func (a *attempt) hung(result inflight.Result) bool {
+	return result.Class == inflight.Abandoned && result.Latency >= classify.MinHang && a.resp == nil
 }
 
-func (a *attempt) succeeded(result flight.Result) bool {
-	return result.Class == flight.Succeeded && !a.status.Failure
+func (a *attempt) succeeded(result inflight.Result) bool {
+	return result.Class == inflight.Succeeded && !a.status.Failure
 }
 
 // sample returns the details of an HTTP exchange, or the zero Sample unless it is selected.

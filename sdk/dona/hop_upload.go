@@ -11,14 +11,14 @@ import (
 	"sync"
 	"time"
 
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+	"github.com/dodona-project/dodona/internal/client/inflight"
 )
 
 // upload wraps the request body for one attempt. It records the caller's errors and
 // delays, and keeps an unread body open for the next attempt.
 type upload struct {
 	body io.ReadCloser
-	call *flight.Call
+	call *inflight.Call
 	ctx  context.Context
 
 	length int64 // as declared; unknown unless positive

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/routing/ingressrule"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/ingress"
 )
 
 // maxProblemBytes is as much of a problem as a host shows.
@@ -19,7 +19,7 @@ func (i *Ingress) ReportCertificate(domain string, expires time.Time, problem er
 	service := i.config.Service
 	if rules := i.Table().Rules(); len(rules) > 0 {
 		// Without a rule for exactly this name, any service of the ingress is better than none.
-		at := slices.IndexFunc(rules, func(r ingress.Rule) bool { return r.Host == domain })
+		at := slices.IndexFunc(rules, func(r ingressrule.Rule) bool { return r.Host == domain })
 		service = rules[max(at, 0)].Service
 	}
 	if service == "" || problem == nil {

@@ -16,9 +16,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/proxyhooks"
-	"github.com/dodona-project/dodona/sdk/dona/ingress"
-	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
+	"github.com/dodona-project/dodona/internal/client/purpose"
+	"github.com/dodona-project/dodona/internal/protocol/proxyhooks"
+	"github.com/dodona-project/dodona/internal/routing/ingressrule"
 )
 
 // forwarding is one request on its way through an Ingress. It does the work of
@@ -102,7 +102,7 @@ func (x *forwarding) inform(status int, header textproto.MIMEHeader) error {
 // send forwards the outbound request and sets x.response.
 func (x *forwarding) send(upstream *ingressUpstream, config *IngressConfig) (err error) {
 	req, base := x.proxied.Out, upstream.http1
-	if len(req.Header["Upgrade"]) == 0 && (upstream.preferHTTP2 || ingress.IsGRPC(req)) {
+	if len(req.Header["Upgrade"]) == 0 && (upstream.preferHTTP2 || ingressrule.IsGRPC(req)) {
 		base = upstream.http2
 	}
 	switch {
@@ -219,7 +219,7 @@ func (x *forwarding) copyBody(w http.ResponseWriter) error {
 func (x *forwarding) brokeOff(err error) error {
 	reply := replyTo(x.proxied.Out, err)
 	x.result.Reason, x.result.Err = reply.reason, err
-	if !ingress.IsGRPC(x.proxied.Out) {
+	if !ingressrule.IsGRPC(x.proxied.Out) {
 		return err
 	}
 	x.response.Trailer = http.Header{}

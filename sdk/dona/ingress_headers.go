@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/net/http/httpguts"
 
-	"github.com/dodona-project/dodona/internal/proxyhooks"
+	"github.com/dodona-project/dodona/internal/protocol/proxyhooks"
 )
 
 // maxQueryParameters is the most that package url parses.

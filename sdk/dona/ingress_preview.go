@@ -9,10 +9,10 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/dodona-project/dodona/internal/preview"
-	"github.com/dodona-project/dodona/sdk/dona/internal/cachecontrol"
-	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
-	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
+	"github.com/dodona-project/dodona/internal/client/purpose"
+	"github.com/dodona-project/dodona/internal/client/reqkind"
+	"github.com/dodona-project/dodona/internal/ingress/cachecontrol"
+	"github.com/dodona-project/dodona/internal/protocol/preview"
 )
 
 var (

@@ -11,9 +11,9 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/dodona-project/dodona/internal/preview"
-	"github.com/dodona-project/dodona/sdk/dona/ingress"
-	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
+	"github.com/dodona-project/dodona/internal/client/purpose"
+	"github.com/dodona-project/dodona/internal/protocol/preview"
+	"github.com/dodona-project/dodona/internal/routing/ingressrule"
 )
 
 // ingressReply is an error response of the ingress itself. Its text is constant, so
@@ -74,7 +74,7 @@ func (x *forwarding) failed(w http.ResponseWriter, r *http.Request, err error) {
 	if x.hop.serviceTimeout && errors.Is(err, ErrUpstreamTimeout) {
 		x.result.Err = fmt.Errorf("%w after %s", err, x.hop.timeout)
 	}
-	if reply == replyClientClosed && !ingress.IsGRPC(r) {
+	if reply == replyClientClosed && !ingressrule.IsGRPC(r) {
 		x.abortHandler() // a client that only half-closed would read the reply
 	}
 	if x.hop.purpose == purpose.Preview {
@@ -94,7 +94,7 @@ func (x *forwarding) abortHandler() {
 func (e *ingressReply) write(w http.ResponseWriter, r *http.Request, result *IngressResult) {
 	result.Reason = e.reason
 	h := w.Header()
-	if ingress.IsGRPC(r) {
+	if ingressrule.IsGRPC(r) {
 		h.Set("Content-Type", "application/grpc")
 		e.setGRPCStatus(h)
 		w.WriteHeader(http.StatusOK)

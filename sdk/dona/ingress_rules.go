@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/routing/ingressrule"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/ingress"
 )
 
 const (
@@ -20,7 +20,7 @@ const (
 
 // ingressRoutes is an immutable rule table with the upstream of each of its services.
 type ingressRoutes struct {
-	table     *ingress.Table
+	table     *ingressrule.Table
 	upstreams map[string]*ingressUpstream
 }
 
@@ -48,11 +48,11 @@ func (i *Ingress) Ready(ctx context.Context) error {
 }
 
 // Table returns the rules in use. It is empty before Ready, and with IngressConfig.Service.
-func (i *Ingress) Table() *ingress.Table {
+func (i *Ingress) Table() *ingressrule.Table {
 	if r := i.routes.Load(); r != nil {
 		return r.table
 	}
-	return &ingress.Table{}
+	return &ingressrule.Table{}
 }
 
 // Problem returns the reason why the rules could not be refreshed or some are invalid, or nil.
@@ -178,13 +178,13 @@ func (i *Ingress) setProblem(h *host, err error) {
 // use routes by the valid rules and starts to watch their services. The error lists
 // the invalid rules.
 func (i *Ingress) use(list []*donav1.Ingress) error {
-	var rules []ingress.Rule
+	var rules []ingressrule.Rule
 	for _, r := range list {
 		if len(i.config.Services) == 0 || slices.Contains(i.config.Services, r.GetService()) {
-			rules = append(rules, ingress.Rule{Service: r.GetService(), Host: r.GetHost(), PathPrefix: r.GetPathPrefix(), AllowedRegions: r.GetAllowedRegions()})
+			rules = append(rules, ingressrule.Rule{Service: r.GetService(), Host: r.GetHost(), PathPrefix: r.GetPathPrefix(), AllowedRegions: r.GetAllowedRegions()})
 		}
 	}
-	table, err := ingress.New(rules)
+	table, err := ingressrule.New(rules)
 	previous := cmp.Or(i.routes.Load(), &ingressRoutes{})
 	next := &ingressRoutes{table: table, upstreams: map[string]*ingressUpstream{}}
 	for _, r := range table.Rules() {

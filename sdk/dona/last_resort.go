@@ -3,8 +3,8 @@ package dona
 import (
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/internal/client/inflight"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 )
 
 // withLastResort returns a copy of a snapshot with another last resort. The checksum
@@ -16,7 +16,7 @@ func withLastResort(config *donav1.ConfigSnapshot, r *donav1.LastResort) *donav1
 }
 
 // lastResorts returns the unlisted endpoints that a pick may return.
-func (s *Service) lastResorts() (all []flight.LastResort) {
+func (s *Service) lastResorts() (all []inflight.LastResort) {
 	st := s.current.Load()
 	if st == nil {
 		return nil
@@ -24,7 +24,7 @@ func (s *Service) lastResorts() (all []flight.LastResort) {
 	p := st.program
 	for i := int32(p.Endpoints()); i < int32(p.Endpoints()+p.Unlisted()); i++ {
 		if !p.Load(i).Retired() {
-			all = append(all, flight.LastResort{Endpoint: p.Endpoint(i), Refused: func() {
+			all = append(all, inflight.LastResort{Endpoint: p.Endpoint(i), Refused: func() {
 				if p.Unreachable(i, true); p.Load(i).Retired() {
 					s.tell() // so that adapters stop reconnecting
 				}

@@ -3,11 +3,11 @@ package dona
 import (
 	"net/http"
 
-	"github.com/dodona-project/dodona/internal/classify"
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
-	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
-	"github.com/dodona-project/dodona/sdk/dona/internal/report"
-	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
+	"github.com/dodona-project/dodona/internal/client/inflight"
+	"github.com/dodona-project/dodona/internal/client/purpose"
+	"github.com/dodona-project/dodona/internal/client/report"
+	"github.com/dodona-project/dodona/internal/client/reqkind"
+	"github.com/dodona-project/dodona/internal/evidence/classify"
 )
 
 func (a *attempt) kind() reqkind.Kind {
@@ -54,7 +54,7 @@ const (
 // heldMiss is a miss whose report waits for the result of findResource.
 type heldMiss struct {
 	pick   Pick
-	result flight.Result
+	result inflight.Result
 	sample report.Sample
 }
 
@@ -70,13 +70,13 @@ func (a *attempt) misrouted() bool {
 
 // abandonedSearch reports whether the caller gave up during a search. It had already waited for another
 // variant, and a search's misses do not count, so counting these would make the searched variant look worse.
-func (a *attempt) abandonedSearch(result flight.Result) bool {
+func (a *attempt) abandonedSearch(result inflight.Result) bool {
 	searching := a.purpose == purpose.Search || a.purpose == purpose.BlindSearch
-	return searching && result.Class == flight.Abandoned && a.resp == nil
+	return searching && result.Class == inflight.Abandoned && a.resp == nil
 }
 
 // report ends the pick of an attempt, unless its outcome says nothing about its variant.
-func (a *attempt) report(result flight.Result, sample report.Sample) {
+func (a *attempt) report(result inflight.Result, sample report.Sample) {
 	v, variant := a.hop.visit, a.pick.Endpoint.Variant
 	if v.lostSession(a.resp, variant) || a.abandonedSearch(result) {
 		a.pick.discard()

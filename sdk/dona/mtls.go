@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/dodona-project/dodona/sdk/dona/internal/mtls"
-	"github.com/dodona-project/dodona/sdk/internal/name"
+	"github.com/dodona-project/dodona/internal/client/mtls"
+	"github.com/dodona-project/dodona/internal/spec/name"
 )
 
 // WithMTLS calls the named services over mTLS, or every service if you name none. It applies to

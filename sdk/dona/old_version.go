@@ -6,13 +6,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/client/inflight"
+	"github.com/dodona-project/dodona/internal/client/purpose"
+	"github.com/dodona-project/dodona/internal/client/report"
+	"github.com/dodona-project/dodona/internal/client/reqkind"
+	"github.com/dodona-project/dodona/internal/evidence/classify"
+	"github.com/dodona-project/dodona/internal/ingress/routetest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
-	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
-	"github.com/dodona-project/dodona/sdk/dona/internal/report"
-	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
-	"github.com/dodona-project/dodona/sdk/dona/internal/routetest"
 )
 
 // tryOldVersion sends a client's next attempt to the old version, if the hosts are testing the route
@@ -72,8 +72,8 @@ func referrerOf(req *http.Request) routetest.Page {
 }
 
 // noteForTests remembers a client's failure, or the old version's result in a test.
-func (a *attempt) noteForTests(result flight.Result, sample report.Sample) {
-	if !sample.Selected || sample.Repetition || result.Class == flight.Unreported {
+func (a *attempt) noteForTests(result inflight.Result, sample report.Sample) {
+	if !sample.Selected || sample.Repetition || result.Class == inflight.Unreported {
 		return
 	}
 	h := a.hop
@@ -85,7 +85,7 @@ func (a *attempt) noteForTests(result flight.Result, sample report.Sample) {
 		alike = alike || sample.ShapeSymptom() == h.test.Symptom
 		h.service.failures.NoteResult(h.test, alike || symptom <= classify.NotFound, time.Now())
 		return
-	case sample.Test, result.Class == flight.Abandoned && !a.hung(result):
+	case sample.Test, result.Class == inflight.Abandoned && !a.hung(result):
 		return
 	case a.foreignAction(), isDeliberate(a.resp):
 		return

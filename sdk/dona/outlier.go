@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/routing/plan"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
-	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
 
 // OutlierConfig configures passive outlier ejection. An ejected endpoint is used

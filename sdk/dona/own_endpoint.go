@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/dodona-project/dodona/internal/spec/name"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/internal/name"
 )
 
 // OwnEndpoint describes an endpoint to register. The first four fields are required.

@@ -3,13 +3,13 @@ package dona
 import (
 	"net/http"
 
-	"github.com/dodona-project/dodona/internal/classify"
-	"github.com/dodona-project/dodona/sdk/dona/internal/graphql"
-	"github.com/dodona-project/dodona/sdk/dona/internal/hash"
-	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
-	"github.com/dodona-project/dodona/sdk/dona/internal/report"
-	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
-	"github.com/dodona-project/dodona/sdk/dona/internal/visits"
+	"github.com/dodona-project/dodona/internal/client/graphql"
+	"github.com/dodona-project/dodona/internal/client/purpose"
+	"github.com/dodona-project/dodona/internal/client/report"
+	"github.com/dodona-project/dodona/internal/client/reqkind"
+	"github.com/dodona-project/dodona/internal/evidence/classify"
+	"github.com/dodona-project/dodona/internal/ingress/visits"
+	"github.com/dodona-project/dodona/internal/routing/hash"
 )
 
 // pageHistory remembers which pages have worked for which clients, if a service rehearses. The

@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/proxyhooks"
-	"github.com/dodona-project/dodona/sdk/dona/bucket"
-	"github.com/dodona-project/dodona/sdk/dona/internal/hash"
-	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
+	"github.com/dodona-project/dodona/internal/client/reqkind"
+	"github.com/dodona-project/dodona/internal/protocol/proxyhooks"
+	"github.com/dodona-project/dodona/internal/routing/bucket"
+	"github.com/dodona-project/dodona/internal/routing/hash"
 )
 
 const (

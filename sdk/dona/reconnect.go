@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/status"
 
-	"github.com/dodona-project/dodona/internal/backoff"
-	"github.com/dodona-project/dodona/sdk/internal/link"
+	"github.com/dodona-project/dodona/internal/client/link"
+	"github.com/dodona-project/dodona/internal/process/backoff"
 )
 
 // While a watch waits and no host is connected, the client dials each host this long after its

@@ -17,10 +17,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/dodona-project/dodona/internal/backoff"
-	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/client/hosts"
+	"github.com/dodona-project/dodona/internal/process/backoff"
+	"github.com/dodona-project/dodona/internal/protocol"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/internal/hosts"
 )
 
 // defaultHeartbeat is the cadence until a host names one.
@@ -256,7 +256,7 @@ func (r *Registration) run(ctx context.Context) {
 		case code == codes.InvalidArgument:
 			close(r.refused) // another attempt would send the same
 			return
-		case code == codes.Aborted && reason.Of(err) != reason.LeaseExpired:
+		case code == codes.Aborted && protocol.ReasonOf(err) != protocol.LeaseExpired:
 			// A newer stream has this id. To come back at once would only start a
 			// fight of two processes over it.
 			retry.Longest()

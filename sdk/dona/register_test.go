@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/internal/client/donatest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
-	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 var own = dona.OwnEndpoint{Service: "checkout", ID: "a", Address: "10.0.0.1:80", Variant: "v1", Region: "eu", Zone: "eu-1",

@@ -10,12 +10,12 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/dodona-project/dodona/internal/classify"
-	"github.com/dodona-project/dodona/internal/safepath"
+	"github.com/dodona-project/dodona/internal/client/purpose"
+	"github.com/dodona-project/dodona/internal/client/reqkind"
+	"github.com/dodona-project/dodona/internal/evidence/classify"
+	"github.com/dodona-project/dodona/internal/evidence/safepath"
+	"github.com/dodona-project/dodona/internal/ingress/visits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
-	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
-	"github.com/dodona-project/dodona/sdk/dona/internal/visits"
 )
 
 // An ingress reports a page a second on average, and sends stable as many copies.

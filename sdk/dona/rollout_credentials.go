@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/grpc/credentials"
 
-	"github.com/dodona-project/dodona/internal/alpn"
+	"github.com/dodona-project/dodona/internal/protocol"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 )
 
@@ -20,7 +20,7 @@ type rolloutCredentials struct {
 
 func newRolloutCredentials(c *Client) rolloutCredentials {
 	marked := identity.ClientTLS(c.opts.identity)
-	marked.NextProtos = []string{"h2", alpn.Rollout}
+	marked.NextProtos = []string{"h2", protocol.RolloutALPN}
 	return rolloutCredentials{c.opts.credentials, credentials.NewTLS(marked), c}
 }
 

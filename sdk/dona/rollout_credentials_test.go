@@ -12,12 +12,12 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/dodona-project/dodona/internal/alpn"
-	"github.com/dodona-project/dodona/internal/systest"
+	"github.com/dodona-project/dodona/internal/client/donatest"
+	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/testing/svidtest"
+	"github.com/dodona-project/dodona/internal/testing/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
-	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
-	"github.com/dodona-project/dodona/sdk/dona/svidtest"
 )
 
 // The server is plain gRPC, which does not select the protocol that marks the caller.
@@ -29,7 +29,7 @@ func TestReconnectingCallerOfACanaryTellsTheHost(t *testing.T) {
 		config := tlsconfig.MTLSServerConfig(host, host, tlsconfig.AuthorizeAny())
 		var marked atomic.Bool
 		config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-			marked.Store(slices.Contains(hello.SupportedProtos, alpn.Rollout))
+			marked.Store(slices.Contains(hello.SupportedProtos, protocol.RolloutALPN))
 			return nil, nil
 		}
 		var server *grpc.Server

@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/client/report"
+	"github.com/dodona-project/dodona/internal/routing/hash"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/internal/hash"
-	"github.com/dodona-project/dodona/sdk/dona/internal/report"
 )
 
 // fullSampleRate is how many calls per second a caller samples before it begins to skip some.

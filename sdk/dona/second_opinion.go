@@ -8,11 +8,11 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/client/purpose"
+	"github.com/dodona-project/dodona/internal/evidence/classify"
+	"github.com/dodona-project/dodona/internal/ingress/routetest"
+	"github.com/dodona-project/dodona/internal/ingress/visits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
-	"github.com/dodona-project/dodona/sdk/dona/internal/routetest"
-	"github.com/dodona-project/dodona/sdk/dona/internal/visits"
 )
 
 // copyTimeout is how long a visitor waits for the headers of stable's response to a copy.

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/net/http/httpguts"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
-	"github.com/dodona-project/dodona/internal/unitheader"
-	"github.com/dodona-project/dodona/sdk/dona/internal/mtls"
+	"github.com/dodona-project/dodona/internal/client/mtls"
+	"github.com/dodona-project/dodona/internal/protocol"
 )
 
 // ServerConfig configures [Client.Serve] and donagrpc.NewServer. The zero value admits only the
@@ -110,7 +110,7 @@ func (h *authorizingHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		delete(r.Header, "Upgrade") // the client continues with HTTP/1.1, where each request is authorized
 	}
 	origin, _ := ctx.Value(originKey{}).(mtls.Origin)
-	admission, err := h.server.Admit(mtls.Call{Origin: origin, IsHealthCheck: h.isHealthCheck(r), UnitHeader: r.Header[unitheader.Name]})
+	admission, err := h.server.Admit(mtls.Call{Origin: origin, IsHealthCheck: h.isHealthCheck(r), UnitHeader: r.Header[protocol.UnitHeader]})
 	if errors.Is(err, mtls.ErrNoList) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
@@ -119,7 +119,7 @@ func (h *authorizingHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusForbidden)
 		return
 	}
-	delete(r.Header, unitheader.Name) // or a handler that copies headers would pass it to anyone
+	delete(r.Header, protocol.UnitHeader) // or a handler that copies headers would pass it to anyone
 	h.next.ServeHTTP(w, r.WithContext(admission.Context(ctx)))
 }
 

@@ -6,10 +6,10 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
-	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
-	"github.com/dodona-project/dodona/sdk/dona/internal/report"
-	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
+	"github.com/dodona-project/dodona/internal/client/inflight"
+	"github.com/dodona-project/dodona/internal/client/purpose"
+	"github.com/dodona-project/dodona/internal/client/report"
+	"github.com/dodona-project/dodona/internal/client/reqkind"
 )
 
 // maxActionBody limits the memory of a write that may have to be repeated.
@@ -73,7 +73,7 @@ func (a *attempt) foreignAction() bool {
 }
 
 // reportForeignAction counts the response only if the visitor's other variants lack the action too.
-func (a *attempt) reportForeignAction(result flight.Result, sample report.Sample) {
+func (a *attempt) reportForeignAction(result inflight.Result, sample report.Sample) {
 	switch v := a.hop.visit; {
 	case a.purpose == purpose.Search, v.search == maybeElsewhere:
 		a.pick.discard()

@@ -8,8 +8,8 @@ import (
 	"io/fs"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/client/mtls"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/internal/mtls"
 )
 
 // maxCallersRetry limits the backoff, because a server without its watch misses revocations.

@@ -7,13 +7,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/client/inflight"
+	"github.com/dodona-project/dodona/internal/client/inspect"
+	"github.com/dodona-project/dodona/internal/ingress/routetest"
+	"github.com/dodona-project/dodona/internal/ingress/sticky"
+	"github.com/dodona-project/dodona/internal/routing/mirror"
+	"github.com/dodona-project/dodona/internal/routing/plan"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
-	"github.com/dodona-project/dodona/sdk/dona/internal/inspect"
-	"github.com/dodona-project/dodona/sdk/dona/internal/routetest"
-	"github.com/dodona-project/dodona/sdk/dona/internal/sticky"
-	"github.com/dodona-project/dodona/sdk/dona/mirror"
-	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
 
 // Service routes requests and evaluates flags for one service. Get it from [Client.Service].
@@ -31,7 +31,7 @@ type Service struct {
 	changed         atomic.Pointer[watchStatus]
 	ingress         atomic.Pointer[ingressSettings] // set before current
 
-	calls     flight.Set
+	calls     inflight.Set
 	targets   pickTargets
 	outliers  outliers
 	sampler   sampler

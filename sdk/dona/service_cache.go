@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/backoff"
-	"github.com/dodona-project/dodona/sdk/dona/internal/cache"
+	"github.com/dodona-project/dodona/internal/client/cache"
+	"github.com/dodona-project/dodona/internal/process/backoff"
 )
 
 const (

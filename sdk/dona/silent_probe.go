@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/backoff"
+	"github.com/dodona-project/dodona/internal/client/inflight"
+	"github.com/dodona-project/dodona/internal/process/backoff"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 )
 
 const (
@@ -64,7 +64,7 @@ func (s *Service) probeOnce(ctx context.Context, st *state) bool {
 			conn, err := (&net.Dialer{Timeout: silentProbeTimeout}).DialContext(ctx, "tcp", p.Endpoint(i).Address)
 			if err == nil {
 				_ = conn.Close()
-			} else if flight.Refused(err) {
+			} else if inflight.Refused(err) {
 				p.Unreachable(i, true)
 			}
 		})

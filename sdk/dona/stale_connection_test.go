@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/dodona-project/dodona/internal/reason"
-	"github.com/dodona-project/dodona/internal/reason/reasontest"
+	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/testing/reasontest"
 )
 
 func TestExpiredConnectionDoesNotProlongTheBackoff(t *testing.T) {
@@ -22,7 +22,7 @@ func TestExpiredConnectionDoesNotProlongTheBackoff(t *testing.T) {
 			defer h.mu.Unlock()
 			h.watchErr = err
 		}
-		reject(reasontest.Error(codes.Unauthenticated, reason.StaleCertificate, "the client certificate has expired; reconnect with a new one"))
+		reject(reasontest.Error(codes.Unauthenticated, protocol.StaleCertificate, "the client certificate has expired; reconnect with a new one"))
 		c := d.client(t, hostA, 0.99)
 		defer c.Close()
 		svc := c.Service("checkout")

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/dodona-project/dodona/sdk/internal/hosts"
-	"github.com/dodona-project/dodona/sdk/internal/link"
+	"github.com/dodona-project/dodona/internal/client/hosts"
+	"github.com/dodona-project/dodona/internal/client/link"
 )
 
 const (

@@ -18,17 +18,17 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/dodona-project/dodona/internal/reason"
-	"github.com/dodona-project/dodona/internal/reason/reasontest"
-	"github.com/dodona-project/dodona/internal/systest"
+	"github.com/dodona-project/dodona/internal/client/donatest"
+	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/testing/reasontest"
+	"github.com/dodona-project/dodona/internal/testing/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
-	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 var (
-	notShared = reasontest.Error(codes.PermissionDenied, reason.NotShared, "not shared")
-	revoked   = reasontest.Error(codes.Unauthenticated, reason.Revoked, "revoked")
+	notShared = reasontest.Error(codes.PermissionDenied, protocol.NotShared, "not shared")
+	revoked   = reasontest.Error(codes.Unauthenticated, protocol.Revoked, "revoked")
 )
 
 const roundTrip = 80 * time.Millisecond

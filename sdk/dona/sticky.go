@@ -4,9 +4,9 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/dodona-project/dodona/sdk/dona/internal/cachecontrol"
-	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
-	"github.com/dodona-project/dodona/sdk/dona/internal/sticky"
+	"github.com/dodona-project/dodona/internal/client/reqkind"
+	"github.com/dodona-project/dodona/internal/ingress/cachecontrol"
+	"github.com/dodona-project/dodona/internal/ingress/sticky"
 )
 
 // visit is the sticky routing state of one request.

@@ -3,8 +3,8 @@ package dona
 import (
 	"net/http"
 
-	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
-	"github.com/dodona-project/dodona/sdk/dona/internal/sticky"
+	"github.com/dodona-project/dodona/internal/client/reqkind"
+	"github.com/dodona-project/dodona/internal/ingress/sticky"
 )
 
 // needsSticky selects the requests to which IngressConfig.StickyBrowsers applies.

@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/dodona-project/dodona/sdk/dona/internal/cachecontrol"
+	"github.com/dodona-project/dodona/internal/ingress/cachecontrol"
 )
 
 // dependsOnVariant reports whether other visitors may require another variant's response.

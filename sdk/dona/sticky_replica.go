@@ -3,8 +3,8 @@ package dona
 import (
 	"net/http"
 
+	"github.com/dodona-project/dodona/internal/client/purpose"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
-	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
 )
 
 func (v *visit) keepsReplica() bool { return v.affinity && !v.service.ingress.Load().hashesAttribute }

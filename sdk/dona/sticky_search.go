@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/dodona-project/dodona/sdk/dona/internal/sticky"
+	"github.com/dodona-project/dodona/internal/ingress/sticky"
 )
 
 // findResource repeats a request whose resource is missing on the variants of the visitor's other

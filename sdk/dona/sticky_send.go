@@ -6,9 +6,9 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/dodona-project/dodona/sdk/dona/internal/cachecontrol"
-	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
-	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
+	"github.com/dodona-project/dodona/internal/client/purpose"
+	"github.com/dodona-project/dodona/internal/client/reqkind"
+	"github.com/dodona-project/dodona/internal/ingress/cachecontrol"
 )
 
 // sendSticky is send with a sticky cookie. Page loads follow the current weights, and

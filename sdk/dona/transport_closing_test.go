@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/dodona-project/dodona/internal/client/donatest"
 	"github.com/dodona-project/dodona/sdk/dona"
-	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 // eachClient runs test with the default transports of Transport and Ingress. post returns the

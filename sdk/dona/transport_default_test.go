@@ -8,7 +8,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/dodona-project/dodona/internal/unitheader"
+	"github.com/dodona-project/dodona/internal/protocol"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -53,7 +53,7 @@ func TestDefaultTransportClosesAStreamOutsideTheBoundary(t *testing.T) {
 func TestDefaultTransportKeepsTheCallersHeader(t *testing.T) {
 	for unit, opts := range map[string][]dona.Option{"": nil, "user-1": {dona.WithUnitForwarding()}} {
 		client, _, _ := defaultClient(t, func(_ http.ResponseWriter, r *http.Request) {
-			if got := r.Header.Get(unitheader.Name); got != unit {
+			if got := r.Header.Get(protocol.UnitHeader); got != unit {
 				t.Errorf("the endpoint got the unit %q, want %q", got, unit)
 			}
 		}, opts...)
@@ -61,7 +61,7 @@ func TestDefaultTransportKeepsTheCallersHeader(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		req.Header.Set(unitheader.Name, "copied")
+		req.Header.Set(protocol.UnitHeader, "copied")
 		want := req.Header.Clone()
 		resp, err := client.Do(req)
 		if err != nil {

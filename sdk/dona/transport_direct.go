@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/net/http/httpproxy"
 
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+	"github.com/dodona-project/dodona/internal/client/inflight"
 )
 
 // ignoringEnvironment returns a copy of base that does not use the environment's forward proxy, if
@@ -72,7 +72,7 @@ func sendDirectly(base http.RoundTripper, req *http.Request, setting string, res
 			}
 		},
 		GotConn: func(info httptrace.GotConnInfo) {
-			if remote := info.Conn.RemoteAddr(); restricted && flight.IsDetour(address, remote) {
+			if remote := info.Conn.RemoteAddr(); restricted && inflight.IsDetour(address, remote) {
 				stop("the dialer of %s (DialContext or DialTLSContext) connects to %s instead of the endpoint %s, "+
 					"which data residency does not allow", setting, remote, address)
 			}

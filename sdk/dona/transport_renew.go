@@ -5,14 +5,14 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+	"github.com/dodona-project/dodona/internal/client/inflight"
 )
 
 // renewer is a transport that can stop using its old connections to an endpoint; see [flight.Returns].
 type renewer interface {
 	// renew keeps new requests off the connections that were opened before an address returned.
 	// Requests in flight continue.
-	renew(address string, returned flight.Moment)
+	renew(address string, returned inflight.Moment)
 }
 
 // renewConnections prepares a transport for a request to address.
@@ -24,7 +24,7 @@ func (s *Service) renewConnections(transport http.RoundTripper, address string) 
 	}
 }
 
-func (p *reusePolicy) renew(address string, returned flight.Moment) {
+func (p *reusePolicy) renew(address string, returned inflight.Moment) {
 	p.mu.Lock()
 	e := p.endpoints[address]
 	outdated := e != nil && e.created < returned
@@ -52,14 +52,14 @@ func supplied(transport http.RoundTripper) http.RoundTripper {
 	return &suppliedTransport{RoundTripper: transport}
 }
 
-func (t *suppliedTransport) renew(_ string, returned flight.Moment) {
-	if flight.Moment(t.renewed.Load()) >= returned {
+func (t *suppliedTransport) renew(_ string, returned inflight.Moment) {
+	if inflight.Moment(t.renewed.Load()) >= returned {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if flight.Moment(t.renewed.Load()) < returned {
-		now := flight.Now()
+	if inflight.Moment(t.renewed.Load()) < returned {
+		now := inflight.Now()
 		t.CloseIdleConnections()
 		t.renewed.Store(uint64(now))
 	}

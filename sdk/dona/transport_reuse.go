@@ -12,9 +12,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/proxyhooks"
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
-	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
+	"github.com/dodona-project/dodona/internal/client/inflight"
+	"github.com/dodona-project/dodona/internal/client/reqkind"
+	"github.com/dodona-project/dodona/internal/protocol/proxyhooks"
 )
 
 const (
@@ -56,7 +56,7 @@ type reusePolicy struct {
 // endpointPools are the reusable connections to one endpoint.
 type endpointPools struct {
 	pooled, brief http.RoundTripper
-	created       flight.Moment
+	created       inflight.Moment
 	waiting       atomic.Int32 // requests without a response yet
 
 	// Guarded by reusePolicy.mu.
@@ -134,7 +134,7 @@ func (p *reusePolicy) state(address string, replayable bool) (e *endpointPools, 
 	}
 	if e = p.endpoints[address]; e == nil {
 		e = &endpointPools{pooled: p.newPool(p.idleTimeout), brief: p.newPool(min(p.idleTimeout, briefIdle)), trial: &reuseTrial{}}
-		e.created = flight.Now()
+		e.created = inflight.Now()
 		p.endpoints[address] = e
 	}
 	if e.used = now; !replayable && now.After(e.trial.next) {

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"sync"
 
-	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
+	"github.com/dodona-project/dodona/internal/client/reqkind"
 )
 
 // maxTLSExceptions bounds the endpoint addresses that a serviceTLS remembers.

@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/client/report"
+	"github.com/dodona-project/dodona/internal/routing/plan"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
-	"github.com/dodona-project/dodona/sdk/dona/internal/report"
-	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
 
 // With boundaries, Close gives calls in flight finishWait to end, and abortWait after aborting them.

@@ -10,13 +10,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/client/hosts"
+	"github.com/dodona-project/dodona/internal/client/inflight"
+	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/routing/mirror"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 	"github.com/dodona-project/dodona/sdk/dona/digest"
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
-	"github.com/dodona-project/dodona/sdk/dona/mirror"
-	"github.com/dodona-project/dodona/sdk/internal/hosts"
 )
 
 // firstFrame bounds how long a host may take to answer a watch.
@@ -91,7 +91,7 @@ func (s *Service) follow(ctx context.Context, h *host, start *startup) {
 			continue // nothing is wrong with the host
 		}
 		s.client.note(h, err)
-		if storeProblem(err) || reason.Of(err) == reason.StaleCertificate {
+		if storeProblem(err) || protocol.ReasonOf(err) == protocol.StaleCertificate {
 			reconnect.retry.Applied() // the host is up, so keep polling it for the end of the problem
 		}
 		full = errors.Is(err, errFull) || full && !errors.Is(err, errBehind)
@@ -393,7 +393,7 @@ func (s *Service) lost(err error) {
 	now.host, now.problem = "", err
 	if st := s.current.Load(); st != nil && !st.stale {
 		now.staleSince = time.Now()
-		if errors.Is(err, errSilent) || flight.PacketsLost(err) {
+		if errors.Is(err, errSilent) || inflight.PacketsLost(err) {
 			s.calls.Returns.CutOff()
 		}
 		s.useStale()

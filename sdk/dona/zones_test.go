@@ -10,12 +10,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/internal/client/cache"
+	"github.com/dodona-project/dodona/internal/client/donatest"
+	"github.com/dodona-project/dodona/internal/routing/mirror"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/digest"
-	"github.com/dodona-project/dodona/sdk/dona/internal/cache"
-	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
-	"github.com/dodona-project/dodona/sdk/dona/mirror"
 )
 
 // zoned returns a snapshot whose plan keeps the callers of zones a and b local. IDs are

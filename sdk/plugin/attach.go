@@ -12,8 +12,8 @@ import (
 	goplugin "github.com/hashicorp/go-plugin"
 	"google.golang.org/grpc"
 
-	"github.com/dodona-project/dodona/internal/socketdir"
-	"github.com/dodona-project/dodona/sdk/plugin/wire"
+	"github.com/dodona-project/dodona/internal/process/socketdir"
+	"github.com/dodona-project/dodona/internal/protocol/handshake"
 )
 
 // serveAttached serves without a host that has started the process, until a
@@ -38,7 +38,7 @@ func serveAttached(p *Plugin, config *configurer, out io.Writer) int {
 	defer stop()
 
 	logger := hclog.New(&hclog.LoggerOptions{
-		Output: os.Stderr, Level: hclog.LevelFromString(os.Getenv(wire.LogLevelEnv)), IndependentLevels: true,
+		Output: os.Stderr, Level: hclog.LevelFromString(os.Getenv(handshake.LogLevelEnv)), IndependentLevels: true,
 	})
 	guard := newGuard(logger, config)
 	life := newLifecycle(p, config, guard)
@@ -52,8 +52,8 @@ func serveAttached(p *Plugin, config *configurer, out io.Writer) int {
 	})
 	listening, served := make(chan *goplugin.ReattachConfig, 1), make(chan struct{})
 	go goplugin.Serve(&goplugin.ServeConfig{
-		HandshakeConfig:  goplugin.HandshakeConfig{MagicCookieKey: wire.CookieKey, MagicCookieValue: wire.CookieValue},
-		VersionedPlugins: map[int]goplugin.PluginSet{wire.ProtocolVersion: {wire.PluginSet: &services{plugin: p, life: life}}},
+		HandshakeConfig:  goplugin.HandshakeConfig{MagicCookieKey: handshake.CookieKey, MagicCookieValue: handshake.CookieValue},
+		VersionedPlugins: map[int]goplugin.PluginSet{handshake.ProtocolVersion: {handshake.PluginSet: &services{plugin: p, life: life}}},
 		GRPCServer: func(options []grpc.ServerOption) *grpc.Server {
 			return grpc.NewServer(append(options, serverOptions(guard)...)...)
 		},

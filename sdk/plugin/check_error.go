@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/internal/text/line"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
-	"github.com/dodona-project/dodona/sdk/plugin/line"
 	"github.com/dodona-project/dodona/sdk/worker/fault"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/dodona-project/dodona/sdk/plugin/schema"
+	"github.com/dodona-project/dodona/internal/protocol/schema"
 )
 
 // maxInstances is how many configured instances a process keeps. Those used

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/dodona-project/dodona/sdk/plugin/wire"
+	"github.com/dodona-project/dodona/internal/protocol/handshake"
 )
 
 // stdoutToStderr makes descriptor 1 a second name of stderr: what C code or a
@@ -31,19 +31,19 @@ func stdoutToStderr() error {
 // openLifeline opens the pipe that the host holds the other end of; nil when
 // the host gave none.
 func openLifeline() (*os.File, error) {
-	text := os.Getenv(wire.LifelineEnv)
+	text := os.Getenv(handshake.LifelineEnv)
 	if text == "" {
 		return nil, nil
 	}
 	fd, err := strconv.Atoi(text)
 	if err != nil || fd < 3 {
-		return nil, fmt.Errorf("%s is %q: must be a file descriptor of 3 or higher", wire.LifelineEnv, text)
+		return nil, fmt.Errorf("%s is %q: must be a file descriptor of 3 or higher", handshake.LifelineEnv, text)
 	}
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFIFO {
-		return nil, fmt.Errorf("%s: descriptor %d is not a pipe", wire.LifelineEnv, fd)
+		return nil, fmt.Errorf("%s: descriptor %d is not a pipe", handshake.LifelineEnv, fd)
 	}
 	unix.CloseOnExec(fd)
-	_ = os.Unsetenv(wire.LifelineEnv)
+	_ = os.Unsetenv(handshake.LifelineEnv)
 	return os.NewFile(uintptr(fd), "lifeline"), nil
 }

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/dodona-project/dodona/internal/protocol/handshake"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
-	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
 
 // How often, and for how long, a plugin's own Health is asked.
@@ -51,7 +51,7 @@ func (l *lifecycle) describe() *pluginv1.DescribeReply {
 }
 
 func (l *lifecycle) Describe(ctx context.Context, _ *pluginv1.DescribeRequest) (*pluginv1.DescribeReply, error) {
-	_ = grpc.SetTrailer(ctx, metadata.Pairs(wire.OverdueTrailer, fmt.Sprint(l.guard.overdue()))) // fails only outside an RPC
+	_ = grpc.SetTrailer(ctx, metadata.Pairs(handshake.OverdueTrailer, fmt.Sprint(l.guard.overdue()))) // fails only outside an RPC
 	if l.described != nil {
 		l.described()
 	}

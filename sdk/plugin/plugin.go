@@ -10,14 +10,14 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/dodona-project/dodona/internal/process/buildinfo"
+	"github.com/dodona-project/dodona/internal/protocol/handshake"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
-	"github.com/dodona-project/dodona/sdk/internal/version"
-	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
 
 // SDKVersion is the SDK version that plugins report. It ends in -dev between releases.
-const SDKVersion = version.Source
+const SDKVersion = buildinfo.Source
 
 // AnalysisFunc measures one signal of a canary. It must return when ctx is done. An error or a
 // nil or empty reply counts as MISSING: the rollout waits and is not promoted.
@@ -85,25 +85,25 @@ func Summary(line string) Option { return func(p *Plugin) { p.summary = line } }
 // MaxConcurrency limits the calls in flight; the host queues the rest. The default is 64, and
 // the value is clamped to between 1 and 1,024.
 func MaxConcurrency(calls int) Option {
-	return func(p *Plugin) { p.concurrency = uint32(min(max(calls, 1), wire.MaxConcurrency)) }
+	return func(p *Plugin) { p.concurrency = uint32(min(max(calls, 1), handshake.MaxConcurrency)) }
 }
 
 // OwnVerdict declares that an analysis returns PASS or BREACH itself, so that its queries need
 // no threshold.
 func OwnVerdict() Option {
-	return func(p *Plugin) { p.abilities = append(p.abilities, wire.CapabilityVerdict) }
+	return func(p *Plugin) { p.abilities = append(p.abilities, handshake.CapabilityVerdict) }
 }
 
 // Preflight requests one trial call, with req.Preflight set, before a rollout starts.
 // A reply with InvalidQuery rejects the rollout.
 func Preflight() Option {
-	return func(p *Plugin) { p.abilities = append(p.abilities, wire.CapabilityPreflight) }
+	return func(p *Plugin) { p.abilities = append(p.abilities, handshake.CapabilityPreflight) }
 }
 
 // Replay declares that an analysis can evaluate a past step, for dona rollout replay. It must use
 // only the request, or read its backend only up to req.ReplayUntil when that is set.
 func Replay() Option {
-	return func(p *Plugin) { p.abilities = append(p.abilities, wire.CapabilityReplay) }
+	return func(p *Plugin) { p.abilities = append(p.abilities, handshake.CapabilityReplay) }
 }
 
 // Analysis defines an analysis plugin from a function. See [Plugin] for name and version.

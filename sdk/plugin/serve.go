@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/dodona-project/dodona/internal/protocol/handshake"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
-	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
 
 // Times on the way out. A service manager may signal every process of the host
@@ -62,7 +62,7 @@ func serve(p *Plugin, args []string) int {
 	if slices.Contains(args, "--attach") {
 		return serveAttached(p, config, os.Stdout)
 	}
-	if os.Getenv(wire.CookieKey) != wire.CookieValue {
+	if os.Getenv(handshake.CookieKey) != handshake.CookieValue {
 		fmt.Fprintf(os.Stderr, "This is the Dodona %s plugin %s. It is started by the host. Run it with --describe for details.\n", kindWord(p.kind), p.name)
 		return 2
 	}
@@ -70,7 +70,7 @@ func serve(p *Plugin, args []string) int {
 	logger := hclog.New(&hclog.LoggerOptions{
 		Output:     os.Stderr,
 		JSONFormat: true,
-		Level:      hclog.LevelFromString(os.Getenv(wire.LogLevelEnv)),
+		Level:      hclog.LevelFromString(os.Getenv(handshake.LogLevelEnv)),
 		// What quiet does to go-plugin's logger stays there.
 		IndependentLevels: true,
 	})
@@ -89,9 +89,9 @@ func serve(p *Plugin, args []string) int {
 	ending.watchTerm(logger)
 
 	goplugin.Serve(&goplugin.ServeConfig{
-		HandshakeConfig: goplugin.HandshakeConfig{MagicCookieKey: wire.CookieKey, MagicCookieValue: wire.CookieValue},
+		HandshakeConfig: goplugin.HandshakeConfig{MagicCookieKey: handshake.CookieKey, MagicCookieValue: handshake.CookieValue},
 		VersionedPlugins: map[int]goplugin.PluginSet{
-			wire.ProtocolVersion: {wire.PluginSet: &services{plugin: p, life: life}},
+			handshake.ProtocolVersion: {handshake.PluginSet: &services{plugin: p, life: life}},
 		},
 		GRPCServer: func(options []grpc.ServerOption) *grpc.Server {
 			return grpc.NewServer(append(options, serverOptions(guard)...)...)
@@ -128,8 +128,8 @@ const (
 
 func serverOptions(g *guard) []grpc.ServerOption {
 	return []grpc.ServerOption{
-		grpc.MaxRecvMsgSize(wire.MaxMessageLen),
-		grpc.MaxSendMsgSize(wire.MaxMessageLen),
+		grpc.MaxRecvMsgSize(handshake.MaxMessageLen),
+		grpc.MaxSendMsgSize(handshake.MaxMessageLen),
 		grpc.StaticStreamWindowSize(streamWindow),
 		grpc.StaticConnWindowSize(connWindow),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),

@@ -25,10 +25,10 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/dodona-project/dodona/internal/protocol/handshake"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
-	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
 
 // The test binary is the plugin when it is started with "serve".
@@ -105,10 +105,10 @@ func start(t *testing.T) *process {
 	p := &process{lifeline: w, drained: filepath.Join(t.TempDir(), "drained"), stderr: &bytes.Buffer{}}
 	p.cmd = exec.Command(os.Args[0], "serve")
 	p.cmd.ExtraFiles = []*os.File{r}
-	p.cmd.Env = []string{wire.LifelineEnv + "=3", "DRAINED=" + p.drained, "TMPDIR=" + os.TempDir()}
+	p.cmd.Env = []string{handshake.LifelineEnv + "=3", "DRAINED=" + p.drained, "TMPDIR=" + os.TempDir()}
 	p.client = goplugin.NewClient(&goplugin.ClientConfig{
-		HandshakeConfig:  goplugin.HandshakeConfig{MagicCookieKey: wire.CookieKey, MagicCookieValue: wire.CookieValue},
-		VersionedPlugins: map[int]goplugin.PluginSet{wire.ProtocolVersion: {wire.PluginSet: connection{}}},
+		HandshakeConfig:  goplugin.HandshakeConfig{MagicCookieKey: handshake.CookieKey, MagicCookieValue: handshake.CookieValue},
+		VersionedPlugins: map[int]goplugin.PluginSet{handshake.ProtocolVersion: {handshake.PluginSet: connection{}}},
 		Cmd:              p.cmd, SkipHostEnv: true, AutoMTLS: true, Logger: hclog.NewNullLogger(), Stderr: p.stderr,
 		AllowedProtocols: []goplugin.Protocol{goplugin.ProtocolGRPC},
 	})
@@ -118,7 +118,7 @@ func start(t *testing.T) *process {
 	if err != nil {
 		t.Fatal(err)
 	}
-	conn, err := protocol.Dispense(wire.PluginSet)
+	conn, err := protocol.Dispense(handshake.PluginSet)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -228,7 +228,7 @@ func TestErrors(t *testing.T) {
 	if _, err := p.analysis.Evaluate(t.Context(), large); err != nil {
 		t.Errorf("8 MiB: %v", err)
 	}
-	large.State = make([]byte, wire.MaxMessageLen+1)
+	large.State = make([]byte, handshake.MaxMessageLen+1)
 	if _, err := p.analysis.Evaluate(t.Context(), large); status.Code(err) != codes.ResourceExhausted {
 		t.Errorf("over 16 MiB: %v", status.Code(err))
 	}

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/dodona-project/dodona/sdk/internal/hosts"
-	"github.com/dodona-project/dodona/sdk/internal/name"
+	"github.com/dodona-project/dodona/internal/client/hosts"
+	"github.com/dodona-project/dodona/internal/spec/name"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 )
 

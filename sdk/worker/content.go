@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/dodona-project/dodona/internal/routing/pooldigest"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	"github.com/dodona-project/dodona/sdk/worker/digest"
 )
 
 // errDelta says that a delta does not lead to a snapshot that is known to be whole: it is
@@ -28,9 +28,9 @@ type content struct {
 	proxies     map[string]*controlplanev1.Proxy
 	credentials map[string]*controlplanev1.Credential // by digest.CredentialID
 
-	sum      digest.Sum
+	sum      pooldigest.Sum
 	count    uint64
-	checksum [digest.Size]byte
+	checksum [pooldigest.Size]byte
 }
 
 // frame is what full snapshots and deltas have in common.
@@ -82,13 +82,13 @@ func fullContent(s *controlplanev1.WorkerSnapshot, cluster string) (*content, er
 	}
 	c.credentials = make(map[string]*controlplanev1.Credential, len(s.GetCredentials()))
 	for _, k := range s.GetCredentials() {
-		id := digest.CredentialID(k.GetSecretRef(), k.GetCredentialVersion())
+		id := pooldigest.CredentialID(k.GetSecretRef(), k.GetCredentialVersion())
 		if c.credentials[id] != nil {
 			return nil, fmt.Errorf("duplicate credential %.64q", id)
 		}
 		c.credentials[id] = k
 	}
-	c.sum, c.count = digest.SumOfSnapshot(s)
+	c.sum, c.count = pooldigest.SumOfSnapshot(s)
 	return c, c.verify(s)
 }
 
@@ -125,32 +125,32 @@ func (c *content) apply(d *controlplanev1.SnapshotDelta, cluster string) (*conte
 		if old == nil {
 			return nil, fmt.Errorf("%w: it removes unknown proxy %.64q", errDelta, id)
 		}
-		next.remove(digest.ProxyItem(old))
+		next.remove(pooldigest.ProxyItem(old))
 		delete(next.proxies, id)
 	}
 	for _, p := range d.GetUpsertProxies() {
 		if old := next.proxies[p.GetProxyId()]; old != nil {
-			next.remove(digest.ProxyItem(old))
+			next.remove(pooldigest.ProxyItem(old))
 		}
-		next.add(digest.ProxyItem(p))
+		next.add(pooldigest.ProxyItem(p))
 		next.proxies[p.GetProxyId()] = p
 	}
 	next.credentials = maps.Clone(c.credentials)
 	for _, r := range d.GetRemovedCredentials() {
-		id := digest.CredentialID(r.GetSecretRef(), r.GetCredentialVersion())
+		id := pooldigest.CredentialID(r.GetSecretRef(), r.GetCredentialVersion())
 		old := next.credentials[id]
 		if old == nil {
 			return nil, fmt.Errorf("%w: it removes unknown credential %.64q", errDelta, id)
 		}
-		next.remove(digest.CredentialItem(old))
+		next.remove(pooldigest.CredentialItem(old))
 		delete(next.credentials, id)
 	}
 	for _, k := range d.GetUpsertCredentials() {
-		id := digest.CredentialID(k.GetSecretRef(), k.GetCredentialVersion())
+		id := pooldigest.CredentialID(k.GetSecretRef(), k.GetCredentialVersion())
 		if old := next.credentials[id]; old != nil {
-			next.remove(digest.CredentialItem(old))
+			next.remove(pooldigest.CredentialItem(old))
 		}
-		next.add(digest.CredentialItem(k))
+		next.add(pooldigest.CredentialItem(k))
 		next.credentials[id] = k
 	}
 	if err := next.verify(d); err != nil {
@@ -159,20 +159,20 @@ func (c *content) apply(d *controlplanev1.SnapshotDelta, cluster string) (*conte
 	return next, nil
 }
 
-func (c *content) add(item [digest.Size]byte)    { c.sum.Add(item); c.count++ }
-func (c *content) remove(item [digest.Size]byte) { c.sum.Remove(item); c.count-- }
+func (c *content) add(item [pooldigest.Size]byte)    { c.sum.Add(item); c.count++ }
+func (c *content) remove(item [pooldigest.Size]byte) { c.sum.Remove(item); c.count-- }
 
 func (c *content) setRoutings(old, now []*controlplanev1.Routing) {
 	for _, r := range old {
-		c.remove(digest.RoutingItem(r))
+		c.remove(pooldigest.RoutingItem(r))
 	}
-	if item, ok := digest.OrderItem(old); ok {
+	if item, ok := pooldigest.OrderItem(old); ok {
 		c.remove(item)
 	}
 	for _, r := range now {
-		c.add(digest.RoutingItem(r))
+		c.add(pooldigest.RoutingItem(r))
 	}
-	if item, ok := digest.OrderItem(now); ok {
+	if item, ok := pooldigest.OrderItem(now); ok {
 		c.add(item)
 	}
 	c.routings = now

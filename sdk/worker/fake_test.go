@@ -23,9 +23,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/dodona-project/dodona/internal/routing/pooldigest"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker"
-	"github.com/dodona-project/dodona/sdk/worker/digest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -156,7 +156,7 @@ func (p *plane) build() *controlplanev1.WorkerSnapshot {
 		Routings: p.routings, Proxies: p.proxies, Credentials: p.credentials, OutageGrace: p.grace,
 	}
 	s = proto.CloneOf(s)
-	sum := digest.OfSnapshot(s)
+	sum := pooldigest.OfSnapshot(s)
 	s.Checksum = sum[:]
 	return s
 }
@@ -237,10 +237,10 @@ func difference(a, b *controlplanev1.WorkerSnapshot) *controlplanev1.SnapshotDel
 	}
 	keys := map[string]*controlplanev1.Credential{}
 	for _, c := range a.Credentials {
-		keys[digest.CredentialID(c.SecretRef, c.CredentialVersion)] = c
+		keys[pooldigest.CredentialID(c.SecretRef, c.CredentialVersion)] = c
 	}
 	for _, c := range b.Credentials {
-		id := digest.CredentialID(c.SecretRef, c.CredentialVersion)
+		id := pooldigest.CredentialID(c.SecretRef, c.CredentialVersion)
 		if !proto.Equal(keys[id], c) {
 			d.UpsertCredentials = append(d.UpsertCredentials, c)
 		}

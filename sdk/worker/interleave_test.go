@@ -6,8 +6,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/dodona-project/dodona/internal/routing/pooldigest"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	"github.com/dodona-project/dodona/sdk/worker/digest"
 )
 
 // Steps of several goroutines, in the one order that matters and seldom happens.
@@ -33,7 +33,7 @@ func next(t *testing.T, w *Worker, version uint64, ids ...string) *View {
 		s.Proxies = append(s.Proxies, &controlplanev1.Proxy{ProxyId: id, Upstream: "eu", Protocol: controlplanev1.Proxy_PROTOCOL_HTTP, Host: "192.0.2.1", Port: 1, Capacity: 2,
 			Health: controlplanev1.Health_HEALTH_AVAILABLE, AssignmentEpoch: 1})
 	}
-	sum := digest.OfSnapshot(s)
+	sum := pooldigest.OfSnapshot(s)
 	s.Checksum = sum[:]
 	c, err := fullContent(s, "prod")
 	if err != nil {

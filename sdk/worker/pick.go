@@ -9,7 +9,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/dodona-project/dodona/sdk/dona/plan"
+	"github.com/dodona-project/dodona/internal/routing/plan"
 )
 
 // Errors from [Worker.Pick] and [Worker.PickProxy].

@@ -10,10 +10,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/dodona-project/dodona/internal/backoff"
-	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/client/hosts"
+	"github.com/dodona-project/dodona/internal/process/backoff"
+	"github.com/dodona-project/dodona/internal/protocol"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	"github.com/dodona-project/dodona/sdk/internal/hosts"
 )
 
 // What holds where a registration's answer does not say.
@@ -39,7 +39,7 @@ var (
 
 // verdict marks the errors that a retry cannot fix.
 func verdict(err error, registering bool) error {
-	if reason.Of(err) == reason.StaleCertificate {
+	if protocol.ReasonOf(err) == protocol.StaleCertificate {
 		return err // the certificate may still be renewed
 	}
 	switch status.Code(err) {

@@ -11,10 +11,10 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/dodona-project/dodona/internal/routing/pooldigest"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/worker"
-	"github.com/dodona-project/dodona/sdk/worker/digest"
 )
 
 func (d *deployment) ackedVersion() (v uint64) {
@@ -89,7 +89,7 @@ func TestRegistersWithWhatItIs(t *testing.T) {
 // with its reason, and the stream is opened again for a full one.
 func TestRefusedSnapshots(t *testing.T) {
 	rehash := func(s *controlplanev1.WorkerSnapshot) {
-		sum := digest.OfSnapshot(s)
+		sum := pooldigest.OfSnapshot(s)
 		s.Checksum = sum[:]
 	}
 	for _, c := range []struct {

@@ -8,11 +8,11 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/internal/routing/pooldigest"
+	"github.com/dodona-project/dodona/internal/testing/prototest"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/proto/prototest"
 	"github.com/dodona-project/dodona/sdk/worker"
-	"github.com/dodona-project/dodona/sdk/worker/digest"
 )
 
 // TestUnknownEnums: a snapshot or delta with a number in it that this worker does not
@@ -62,12 +62,12 @@ func unknownEnum(t *testing.T, path prototest.Path) {
 			whole := proto.CloneOf(whole)
 			if delta := u.GetDelta(); delta != nil {
 				whole.Routings, whole.Proxies = delta.Routings, append(delta.UpsertProxies, whole.Proxies[1])
-				sum := digest.OfSnapshot(whole)
+				sum := pooldigest.OfSnapshot(whole)
 				delta.Checksum = sum[:]
 				d.issued[reference(delta.Version, delta.OwnershipEpoch, delta.Checksum)] = true
 				return
 			}
-			sum := digest.OfSnapshot(u.GetFull())
+			sum := pooldigest.OfSnapshot(u.GetFull())
 			u.GetFull().Checksum = sum[:]
 		}
 	})

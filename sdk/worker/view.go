@@ -14,10 +14,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/internal/routing/plan"
+	"github.com/dodona-project/dodona/internal/routing/pooldigest"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/plan"
-	"github.com/dodona-project/dodona/sdk/worker/digest"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 	"github.com/dodona-project/dodona/sdk/worker/upstream"
 )
@@ -236,7 +236,7 @@ func (w *Worker) proxy(c *content, m *controlplanev1.Proxy, received int64) (*Pr
 	}
 	var credential *controlplanev1.Credential
 	if m.GetSecretRef() != "" {
-		id := digest.CredentialID(m.GetSecretRef(), m.GetCredentialVersion())
+		id := pooldigest.CredentialID(m.GetSecretRef(), m.GetCredentialVersion())
 		if credential = c.credentials[id]; credential == nil {
 			return nil, fmt.Errorf("proxy %.64q: %w: its credential %.64q is not in the snapshot", m.GetProxyId(), errSkip, id)
 		}

@@ -8,11 +8,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/backoff"
+	"github.com/dodona-project/dodona/internal/client/hosts"
+	"github.com/dodona-project/dodona/internal/client/link"
+	"github.com/dodona-project/dodona/internal/process/backoff"
+	"github.com/dodona-project/dodona/internal/routing/pooldigest"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	"github.com/dodona-project/dodona/sdk/internal/hosts"
-	"github.com/dodona-project/dodona/sdk/internal/link"
-	"github.com/dodona-project/dodona/sdk/worker/digest"
 )
 
 // firstFrame bounds how long a host may take to send the first snapshot of a stream.
@@ -202,7 +202,7 @@ func (s *session) refuse(ctx context.Context, u *controlplanev1.SnapshotUpdate, 
 		s.w.refused.Add(1)
 		s.w.config.Log.Error("snapshot rejected", "session", s.id, "version", f.GetVersion(), "error", why)
 	}
-	if !dropped && f.GetVersion() > 0 && len(f.GetChecksum()) == digest.Size {
+	if !dropped && f.GetVersion() > 0 && len(f.GetChecksum()) == pooldigest.Size {
 		reason := why.Error()
 		if len(reason) > maxReason {
 			reason = reason[:maxReason]

@@ -13,9 +13,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/internal/client/hosts"
+	"github.com/dodona-project/dodona/internal/client/link"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	"github.com/dodona-project/dodona/sdk/internal/hosts"
-	"github.com/dodona-project/dodona/sdk/internal/link"
 )
 
 // State determines what a worker may do. It depends on the age of the snapshot.

@@ -25,7 +25,7 @@ const oldSetup = "dona setup web --listen 127.0.0.1:8080 --health / --start v1 -
 
 func newReleasedMachine(t *testing.T) *machine {
 	m := newOfflineMachine(t)
-	releases := strings.Fields(readFile(t, root+"/cmd/internal/compat/testdata/releases.txt"))
+	releases := strings.Fields(readFile(t, root+"/internal/testing/compat/testdata/releases.txt"))
 	commit := releases[len(releases)-1]
 	local.run(t, "cp", *previous+"/dona", *previous+"/dona-host", m.dir+"/share/")
 	m.sh(t, "dpkg --install dodona_*.deb; mv dona dona-host /usr/bin/")

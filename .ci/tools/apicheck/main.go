@@ -23,7 +23,7 @@ import (
 var supportedRow = regexp.MustCompile("(?m)^\\| \\[`([a-z0-9/]+)`\\]")
 
 // exposed are the packages whose types appear in those of that table, or that the manual links to.
-var exposed = []string{"./sdk/dona/decide", "./sdk/dona/ingress", "./sdk/dona/mirror", "./sdk/worker/target", "./sdk/worker/upstream"}
+var exposed = []string{"./sdk/dona/decide", "./internal/routing/ingressrule", "./internal/routing/mirror", "./sdk/worker/target", "./sdk/worker/upstream"}
 
 func main() {
 	log.SetFlags(0)

@@ -17,11 +17,11 @@ import (
 	"github.com/dodona-project/dodona/builtin/internal/command"
 	"github.com/dodona-project/dodona/builtin/internal/evidence"
 	"github.com/dodona-project/dodona/builtin/internal/fetch"
-	"github.com/dodona-project/dodona/internal/checkoutput"
+	"github.com/dodona-project/dodona/internal/protocol/checkoutput"
+	"github.com/dodona-project/dodona/internal/spec/backend"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
-	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
 // Name is the plugin's name.

@@ -13,10 +13,10 @@ import (
 	"slices"
 
 	"github.com/dodona-project/dodona/builtin/internal/fetch"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // Name is the plugin's name.

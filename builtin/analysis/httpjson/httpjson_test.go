@@ -14,9 +14,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/dodona-project/dodona/builtin/internal/fetch"
+	"github.com/dodona-project/dodona/internal/spec/backend"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
-	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
 var _ map[Config]bool // Config is comparable

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/dodona-project/dodona/sdk/shared/jsonpath"
+	"github.com/dodona-project/dodona/internal/text/jsonpath"
 )
 
 const (

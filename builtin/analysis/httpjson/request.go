@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/spec/backend"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
-	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
 // spacedPlaceholder matches the placeholders whose spaces must not be encoded in a URL.

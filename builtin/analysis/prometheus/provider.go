@@ -14,7 +14,7 @@ import (
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 
 	"github.com/dodona-project/dodona/builtin/internal/fetch"
-	"github.com/dodona-project/dodona/sdk/shared/backend"
+	"github.com/dodona-project/dodona/internal/spec/backend"
 )
 
 // Config is what a query's config may hold; all of it is optional. Numerator

@@ -23,7 +23,7 @@ import (
 
 	"github.com/dodona-project/dodona/builtin/analysis/webhook"
 	"github.com/dodona-project/dodona/builtin/internal/fetch"
-	"github.com/dodona-project/dodona/sdk/shared/backend"
+	"github.com/dodona-project/dodona/internal/spec/backend"
 )
 
 func TestMain(m *testing.M) {

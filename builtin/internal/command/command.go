@@ -19,13 +19,13 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/childproc"
+	"github.com/dodona-project/dodona/internal/process/childproc"
+	"github.com/dodona-project/dodona/internal/spec/backend"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/external"
 	"github.com/dodona-project/dodona/plugins/image"
 	"github.com/dodona-project/dodona/plugins/restrict"
 	"github.com/dodona-project/dodona/plugins/runner"
-	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
 // Exit codes of the Nagios plugin API.

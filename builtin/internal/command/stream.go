@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/checkoutput"
-	"github.com/dodona-project/dodona/internal/childproc"
+	"github.com/dodona-project/dodona/internal/process/childproc"
+	"github.com/dodona-project/dodona/internal/protocol/checkoutput"
 )
 
 // A stream collects what a command writes to w.

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/sdk/plugin/line"
+	"github.com/dodona-project/dodona/internal/text/line"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/dodona-project/dodona/sdk/shared/backend"
+	"github.com/dodona-project/dodona/internal/spec/backend"
 )
 
 // minRedacted is the shortest secret that is removed from a body before it is parsed.

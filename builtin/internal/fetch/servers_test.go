@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/dodona-project/dodona/sdk/shared/backend"
+	"github.com/dodona-project/dodona/internal/spec/backend"
 )
 
 func configure(t *testing.T, servers ...backend.Server) {

@@ -17,9 +17,9 @@ import (
 
 	"github.com/dodona-project/dodona/builtin/internal/reach"
 	"github.com/dodona-project/dodona/builtin/probe/proxy"
+	"github.com/dodona-project/dodona/internal/testing/proxytest"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
-	"github.com/dodona-project/dodona/sdk/worker/proxytest"
 )
 
 const overSOCKS4 = controlplanev1.Proxy_PROTOCOL_SOCKS4

@@ -20,9 +20,9 @@ import (
 	"github.com/dodona-project/dodona/builtin/internal/reach"
 	"github.com/dodona-project/dodona/builtin/internal/talk"
 	"github.com/dodona-project/dodona/builtin/probe/proxy"
+	"github.com/dodona-project/dodona/internal/testing/proxytest"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
-	"github.com/dodona-project/dodona/sdk/worker/proxytest"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 	"github.com/dodona-project/dodona/sdk/worker/upstream"
 )

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/builtin/internal/reach"
-	"github.com/dodona-project/dodona/internal/proxycheck"
+	"github.com/dodona-project/dodona/internal/spec/proxycheck"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/worker/target"

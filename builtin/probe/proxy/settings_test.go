@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/dodona-project/dodona/builtin/probe/proxy"
+	"github.com/dodona-project/dodona/internal/testing/proxytest"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
-	"github.com/dodona-project/dodona/sdk/worker/proxytest"
 )
 
 // responder sends the same bytes in reply to any request.

@@ -13,8 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/cadence"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
+	"github.com/dodona-project/dodona/internal/process/polling"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 )
 
 // Certificate is a server certificate whose files are reloaded on change.
@@ -85,7 +85,7 @@ func (c *Certificate) Watch(ctx context.Context, log *slog.Logger) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-cadence.Next(time.Second):
+		case <-polling.Next(time.Second):
 		}
 		changed, err := c.reload()
 		if changed {

@@ -10,10 +10,10 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/fsck"
-	"github.com/dodona-project/dodona/host/rollout"
+	"github.com/dodona-project/dodona/host/release/rollout"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/datadir"
 	"github.com/dodona-project/dodona/host/store/embedded"
-	"github.com/dodona-project/dodona/internal/restoremark"
 )
 
 // A Target is the store that receives a backup.
@@ -36,7 +36,7 @@ func Embedded(dir string) Target {
 func (t Target) Restore(ctx context.Context, backup io.Reader) (Result, error) {
 	info, err := t.Load(backup)
 	if err == nil && info.Store {
-		err = restoremark.Set(t.DataDir)
+		err = datadir.MarkRestored(t.DataDir)
 	}
 	if err != nil {
 		return Result{}, err

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/proxyhooks"
+	"github.com/dodona-project/dodona/internal/protocol/proxyhooks"
 )
 
 // Conn is a net.Conn for one reader and one writer at a time. Deadlines limit only waiting:

@@ -8,7 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/dodona-project/dodona/cmd/internal/logqueue/logmetric"
+	"github.com/dodona-project/dodona/internal/process/logqueue/logmetric"
 )
 
 // Admin serves /healthz, /readyz and /metrics. notReady says why a program is not ready,

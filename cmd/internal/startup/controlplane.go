@@ -15,11 +15,11 @@ import (
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
-	"github.com/dodona-project/dodona/host/config/strict"
-	"github.com/dodona-project/dodona/sdk/shared/pemkey"
-	"github.com/dodona-project/dodona/sdk/shared/secretfile"
-	"github.com/dodona-project/dodona/sdk/shared/spiffesocket"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
+	"github.com/dodona-project/dodona/internal/spec/strict"
+	"github.com/dodona-project/dodona/internal/svid"
+	"github.com/dodona-project/dodona/internal/svid/spiffesocket"
+	"github.com/dodona-project/dodona/internal/text/secretfile"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 )
 
 // A ControlPlane is what a file says of the connection to the control plane: whether it is
@@ -165,7 +165,7 @@ func (c *ControlPlane) GetX509SVID() (*x509svid.SVID, error) {
 	if err != nil {
 		return nil, err
 	}
-	return x509svid.Parse(cert, pemkey.ToPKCS8(key))
+	return x509svid.Parse(cert, svid.ToPKCS8(key))
 }
 
 // GetX509BundleForTrustDomain implements x509bundle.Source.

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/host/config"
-	"github.com/dodona-project/dodona/host/config/strict"
+	"github.com/dodona-project/dodona/internal/spec/strict"
 )
 
 // ReadFile reads a program's file, none when it has no name. One file may serve several

@@ -9,7 +9,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/internal/startup"
 	"github.com/dodona-project/dodona/host/config"
-	"github.com/dodona-project/dodona/host/config/strict"
+	"github.com/dodona-project/dodona/internal/spec/strict"
 )
 
 func TestSharedFile(t *testing.T) {

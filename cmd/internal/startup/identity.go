@@ -12,10 +12,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/dodona-project/dodona/cmd/internal/tokenfile"
+	"github.com/dodona-project/dodona/internal/svid"
+	"github.com/dodona-project/dodona/internal/svid/svidmetric"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
-	"github.com/dodona-project/dodona/sdk/shared/svidinfo"
-	"github.com/dodona-project/dodona/sdk/shared/svidmetric"
 )
 
 // Identity is the identity of a running gateway or checker. The zero value has none.
@@ -72,7 +72,7 @@ func (c *ControlPlane) renewableDir() string {
 		return ""
 	}
 	defer func() { _ = files.Close() }()
-	if svid, err := files.GetX509SVID(); err != nil || !svidinfo.IssuedByHost(svid.Certificates[0]) {
+	if own, err := files.GetX509SVID(); err != nil || !svid.IssuedByHost(own.Certificates[0]) {
 		return ""
 	}
 	return dir

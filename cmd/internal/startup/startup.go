@@ -17,9 +17,9 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/dodona-project/dodona/cmd/internal/logqueue"
-	"github.com/dodona-project/dodona/sdk/shared/buildinfo"
-	"github.com/dodona-project/dodona/sdk/shared/units"
+	"github.com/dodona-project/dodona/internal/process/buildinfo"
+	"github.com/dodona-project/dodona/internal/process/logqueue"
+	"github.com/dodona-project/dodona/internal/text/units"
 )
 
 // Exit codes, the same for all programs.

@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"github.com/dodona-project/dodona/cmd/internal/startup"
-	"github.com/dodona-project/dodona/host/config/strict"
-	"github.com/dodona-project/dodona/sdk/dona/svidtest"
+	"github.com/dodona-project/dodona/internal/spec/strict"
+	"github.com/dodona-project/dodona/internal/testing/svidtest"
 )
 
 // A flag wins over its variable, and nothing is guessed.

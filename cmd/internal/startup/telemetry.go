@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/dodona-project/dodona/host/telemetry"
+	"github.com/dodona-project/dodona/internal/process/telemetry"
 )
 
 // ExportMetrics exports a registry as the OTEL_* variables specify. Problems are logged.

@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/dodona-project/dodona/cmd/internal/startup"
-	"github.com/dodona-project/dodona/sdk/dona/donaotel/otlptest"
+	"github.com/dodona-project/dodona/internal/testing/otlptest"
 )
 
 func TestExportMetrics(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/dodona-project/dodona/cmd/internal/startup"
-	"github.com/dodona-project/dodona/sdk/dona/svidtest"
+	"github.com/dodona-project/dodona/internal/testing/svidtest"
 )
 
 type fixedAgent struct {

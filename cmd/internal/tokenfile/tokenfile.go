@@ -4,7 +4,7 @@ package tokenfile
 import (
 	"strings"
 
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 )
 
 // Read returns the token in a file, in either form that Parse accepts.

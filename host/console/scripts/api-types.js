@@ -40,7 +40,7 @@ function declare(type) {
 
 const paths = {};
 const signatures = [];
-for (const path of readFileSync("../../sdk/shared/console/methods.txt", "utf8").trim().split(/\s+/)) {
+for (const path of readFileSync("../../host/ui/methods.txt", "utf8").trim().split(/\s+/)) {
   const [, service, name] = path.split("/");
   const method = root.lookupService(service).methods[name];
   const reply = declare(method.resolvedResponseType) + (method.responseStream ? "[]" : "");

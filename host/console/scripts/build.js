@@ -4,7 +4,7 @@ import { basename } from "node:path";
 import { gzipSync } from "node:zlib";
 import { build } from "esbuild";
 
-const dist = "../../sdk/shared/console/dist";
+const dist = "../../host/ui/dist";
 const maxScriptBytes = 200_000;
 
 const { outputFiles } = await build({

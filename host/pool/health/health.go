@@ -1,12 +1,12 @@
 // Package health is the state machine of a proxy's health. host/pool calls it in the
-// transaction that completes a check. host/check counts failures and applies mass-failure
+// transaction that completes a check. host/healthcheck counts failures and applies mass-failure
 // protection. The package does no I/O and reads no clock.
 //
 //	NEW ──good BASIC──▶ AVAILABLE ──1 failure──▶ SUSPECT ──3 in a row──▶ UNHEALTHY
 //	                        ▲                       │                        │
 //	                        └─ 2 good of BASIC and EGRESS, where enabled ────┘
 //
-// Inconclusive and outdated results, and failures that host/check does not confirm, leave the
+// Inconclusive and outdated results, and failures that host/healthcheck does not confirm, leave the
 // state unchanged. A TARGET failure denies only its routing. Real traffic changes the state
 // through [Eject] and [Restore].
 package health
@@ -20,7 +20,7 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/check"
+	"github.com/dodona-project/dodona/host/healthcheck"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 )
 
@@ -53,7 +53,7 @@ type Seen struct {
 
 // Reduce takes an observation into what is known of a proxy whose upstream has these
 // levels enabled. p is not changed.
-func Reduce(r check.Rules, enabled []controlplanev1.CheckLevel, p Proxy, s Seen) Proxy {
+func Reduce(r healthcheck.Rules, enabled []controlplanev1.CheckLevel, p Proxy, s Seen) Proxy {
 	next := Proxy{State: p.State, Health: &statev1.ProxyHealth{}}
 	if p.Health != nil {
 		next.Health = proto.CloneOf(p.Health)
@@ -91,7 +91,7 @@ func count(h *statev1.ProxyHealth, level controlplanev1.CheckLevel) *uint32 {
 	return &h.BasicGood
 }
 
-func good(r check.Rules, enabled []controlplanev1.CheckLevel, p *Proxy, s Seen) {
+func good(r healthcheck.Rules, enabled []controlplanev1.CheckLevel, p *Proxy, s Seen) {
 	n := count(p.Health, s.Level)
 	*n = min(*n+1, r.Rise)
 	switch p.State {
@@ -116,7 +116,7 @@ func good(r check.Rules, enabled []controlplanev1.CheckLevel, p *Proxy, s Seen) 
 	}
 }
 
-func demote(r check.Rules, p *Proxy, failures uint32) {
+func demote(r healthcheck.Rules, p *Proxy, failures uint32) {
 	switch {
 	case failures >= r.Fall:
 		p.State = ownership.Unhealthy
@@ -143,7 +143,7 @@ func Doubt(p Proxy) Proxy {
 
 // target denies a routing after failures in a row, and takes that back after good
 // checks. Of a proxy that does not work at all it says nothing.
-func target(r check.Rules, p *Proxy, s Seen) {
+func target(r healthcheck.Rules, p *Proxy, s Seen) {
 	if p.State != ownership.Available && p.State != ownership.Suspect {
 		return
 	}
@@ -180,7 +180,7 @@ func Denied(h *statev1.ProxyHealth, asked func(routing, url string) bool) (routi
 
 // Wait is how long the next check of a task is away, before jitter. r has the task's own
 // interval.
-func Wait(r check.Rules, p Proxy, level controlplanev1.CheckLevel, run *statev1.CheckHealth) time.Duration {
+func Wait(r healthcheck.Rules, p Proxy, level controlplanev1.CheckLevel, run *statev1.CheckHealth) time.Duration {
 	failures := run.GetFailures()
 	switch {
 	case level == Target:

@@ -11,12 +11,12 @@ import (
 	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
 
-	"github.com/dodona-project/dodona/host/check"
+	"github.com/dodona-project/dodona/host/healthcheck"
 	"github.com/dodona-project/dodona/host/pool/health"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 )
 
-var rules = check.DefaultRules(30*time.Second, 5*time.Second)
+var rules = healthcheck.DefaultRules(30*time.Second, 5*time.Second)
 
 const (
 	success      = controlplanev1.HealthObservation_RESULT_SUCCESS
@@ -26,7 +26,7 @@ const (
 
 var both = []controlplanev1.CheckLevel{health.Basic, health.Egress}
 
-// patient is a proxy with the runs of its tasks, as host/check counts them.
+// patient is a proxy with the runs of its tasks, as host/healthcheck counts them.
 type patient struct {
 	health.Proxy
 	runs map[string]*statev1.CheckHealth
@@ -41,7 +41,7 @@ func newPatient() *patient {
 func (p *patient) see(level controlplanev1.CheckLevel, routing string, result controlplanev1.HealthObservation_Result, issued int64, believed bool) {
 	key := fmt.Sprint(level, routing)
 	before := p.runs[key]
-	run := check.Reduce(rules, before, check.Observation{Checker: "c", Result: result, IssuedMs: issued, AtMs: p.now})
+	run := healthcheck.Reduce(rules, before, healthcheck.Observation{Checker: "c", Result: result, IssuedMs: issued, AtMs: p.now})
 	counts := result != inconclusive && issued >= before.GetIssuedMs()
 	p.runs[key] = run
 	p.Proxy = health.Reduce(rules, both, p.Proxy, health.Seen{

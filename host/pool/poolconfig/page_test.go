@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/host/config/strict"
+	"github.com/dodona-project/dodona/internal/spec/strict"
 )
 
 // keys are the paths of all keys that Render can write, which are all that Parse

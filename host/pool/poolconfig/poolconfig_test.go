@@ -12,7 +12,7 @@ import (
 	"go.uber.org/goleak"
 	"pgregory.net/rapid"
 
-	"github.com/dodona-project/dodona/host/config/strict"
+	"github.com/dodona-project/dodona/internal/spec/strict"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 )
 

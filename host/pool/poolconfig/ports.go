@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/dodona-project/dodona/host/config/strict"
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/strict"
 )
 
 // maxRangePorts limits the ports in all ranges of a document, because snapshots list

@@ -8,7 +8,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/dodona-project/dodona/host/config/strict"
+	"github.com/dodona-project/dodona/internal/spec/strict"
 )
 
 // Render writes the configuration as a document that Parse reads as the same

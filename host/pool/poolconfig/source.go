@@ -8,11 +8,11 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/dodona-project/dodona/host/config/strict"
-	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/proxylist"
 	"github.com/dodona-project/dodona/host/pool/secret"
-	"github.com/dodona-project/dodona/sdk/dona/ingress"
+	"github.com/dodona-project/dodona/internal/routing/ingressrule"
+	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/strict"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 )
 
@@ -162,7 +162,7 @@ func webURL(s string) error {
 func hostPattern(s string) error {
 	name, wild := strings.CutPrefix(s, "*.")
 	t, err := target.ParseHost(name)
-	if err != nil || t.Host() != name || wild && t.Addr.IsValid() || ingress.CheckHost(s) != nil && t.Name != "" {
+	if err != nil || t.Host() != name || wild && t.Addr.IsValid() || ingressrule.CheckHost(s) != nil && t.Name != "" {
 		return fmt.Errorf("must be a hostname, IP address or *.suffix, got %s", limits.QuoteOrEmpty(s))
 	}
 	return nil

@@ -7,7 +7,7 @@ import (
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 
-	"github.com/dodona-project/dodona/host/config/strict"
+	"github.com/dodona-project/dodona/internal/spec/strict"
 )
 
 // Warnings says what is allowed and yet hardly meant, in the document's order:

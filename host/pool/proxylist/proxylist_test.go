@@ -10,7 +10,7 @@ import (
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"go.uber.org/goleak"
 
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 )
 

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/pool/secret"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // A Reader collects the proxies of a list that may have several pages. Lines and items

@@ -12,11 +12,11 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/secret"
+	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/text/textfile"
+	"github.com/dodona-project/dodona/internal/text/units"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
-	"github.com/dodona-project/dodona/sdk/shared/units"
 	"github.com/dodona-project/dodona/sdk/worker/upstream"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/host/pool/secret"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 )
 
 const (

@@ -13,9 +13,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/secret"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
+	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 )
 
 // Bounds of a file of tokens.

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/dodona-project/dodona/sdk/shared/secretfile"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
+	"github.com/dodona-project/dodona/internal/text/secretfile"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 )
 
 // maxFile is more than any credential; a file above it is another file.

@@ -15,8 +15,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/backoff"
-	"github.com/dodona-project/dodona/sdk/shared/units"
+	"github.com/dodona-project/dodona/internal/process/backoff"
+	"github.com/dodona-project/dodona/internal/text/units"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
 	"github.com/dodona-project/dodona/host/pool/proxylist"
-	"github.com/dodona-project/dodona/sdk/shared/jsonpath"
+	"github.com/dodona-project/dodona/internal/text/jsonpath"
 )
 
 const maxPages = 1000

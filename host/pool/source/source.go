@@ -15,11 +15,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
 	"github.com/dodona-project/dodona/host/pool/proxylist"
 	"github.com/dodona-project/dodona/host/pool/secret"
-	"github.com/dodona-project/dodona/internal/proxycheck"
+	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/proxycheck"
 )
 
 // Bounds of a read.

@@ -4,12 +4,12 @@ import (
 	"context"
 	"slices"
 
-	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/pool/internal/notes"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
 	"github.com/dodona-project/dodona/host/pool/proxylist"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 

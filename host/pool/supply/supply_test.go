@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/host/internal/testing/testwait"
+	"github.com/dodona-project/dodona/host/internal/testwait"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/hashicorp/go-hclog"
 	"go.uber.org/goleak"

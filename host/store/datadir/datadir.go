@@ -16,8 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/dirowner"
-	"github.com/dodona-project/dodona/sdk/shared/atomicfile"
+	"github.com/dodona-project/dodona/internal/text/atomicfile"
 )
 
 // lockName is the file that the host which runs has locked.
@@ -87,7 +86,7 @@ func WriteFile(name string, data []byte) error {
 // that carries it stays.
 func Lock(dir string, timeout time.Duration) (unlock func() error, err error) {
 	path := filepath.Join(dir, lockName)
-	f, err := dirowner.Open(path)
+	f, err := OpenOwned(path)
 	if err != nil {
 		return nil, fmt.Errorf("store: lock: %w", err)
 	}

@@ -8,8 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/dodona-project/dodona/internal/dirowner"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 )
 
 const knownName = "store.id"
@@ -55,7 +54,7 @@ func Remember(dir string, k Known) error {
 	if err := os.Remove(name + ".new"); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	f, err := dirowner.Open(name + ".new") // a restore may run as root
+	f, err := OpenOwned(name + ".new") // a restore may run as root
 	if err != nil {
 		return err
 	}

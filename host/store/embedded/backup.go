@@ -11,9 +11,8 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"github.com/dodona-project/dodona/host/internal/state/backup"
+	"github.com/dodona-project/dodona/host/store/backup"
 	"github.com/dodona-project/dodona/host/store/datadir"
-	"github.com/dodona-project/dodona/internal/dirowner"
 )
 
 // restoreGap is what Restore adds to the revision, so that none that was issued
@@ -177,7 +176,7 @@ func withBackup(dir string, r io.Reader, needEmpty bool, use func(fresh *os.File
 	if err := os.Remove(filepath.Join(dir, freshName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return info, err
 	}
-	fresh, err := dirowner.Open(filepath.Join(dir, freshName))
+	fresh, err := datadir.OpenOwned(filepath.Join(dir, freshName))
 	if err != nil {
 		return info, err
 	}

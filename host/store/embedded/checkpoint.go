@@ -14,7 +14,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/datadir"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 )
 
 const (

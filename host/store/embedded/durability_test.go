@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/dodona-project/dodona/host/internal/support/crash"
+	"github.com/dodona-project/dodona/host/internal/crash"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
 )

@@ -11,7 +11,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"github.com/dodona-project/dodona/host/internal/support/crash"
+	"github.com/dodona-project/dodona/host/internal/crash"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/datadir"
 )

@@ -13,8 +13,8 @@ import (
 	"go.etcd.io/bbolt"
 	"golang.org/x/sys/unix"
 
-	"github.com/dodona-project/dodona/host/internal/state/backup"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/backup"
 )
 
 func noError(t testing.TB, err error) {

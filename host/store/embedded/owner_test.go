@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/restoremark"
+	"github.com/dodona-project/dodona/host/store/datadir"
 )
 
 func TestRestoreAsRootKeepsTheDirectorysOwner(t *testing.T) {
@@ -34,7 +34,7 @@ func TestRestoreAsRootKeepsTheDirectorysOwner(t *testing.T) {
 		os.Mkdir(target, 0o700),
 		os.Chown(target, owner, owner),
 		Restore(target, &backup),
-		restoremark.Set(target),
+		datadir.MarkRestored(target),
 	)
 	if err != nil {
 		t.Fatal(err)

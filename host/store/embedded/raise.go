@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/dirowner"
+	"github.com/dodona-project/dodona/host/store/datadir"
 )
 
 // raiseFormat copies a store of an earlier format, so that an operator can go back by restoring
@@ -38,7 +38,7 @@ func (f *file) copyTo(path string) error {
 	if err := os.Remove(fresh); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	out, err := dirowner.Open(fresh)
+	out, err := datadir.OpenOwned(fresh)
 	if err != nil {
 		return err
 	}

@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/host/internal/state/replication"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/redis"
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
+	"github.com/dodona-project/dodona/host/store/replication"
 )
 
 // killSwitch writes a key as the host writes a rollback or a kill switch.

@@ -11,8 +11,8 @@ import (
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/maintnotifications"
 
-	"github.com/dodona-project/dodona/host/internal/support/redistarget"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/redistarget"
 )
 
 // place is where the master of our keys is, and what is known about its replicas.

@@ -17,10 +17,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/host/loopback"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/redis"
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
+	"github.com/dodona-project/dodona/internal/process/loopback"
 )
 
 // In a Cluster all keys of a store lie in one slot, whoever of the nodes is asked

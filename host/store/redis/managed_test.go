@@ -12,11 +12,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/host/loopback"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/redis"
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
 	"github.com/dodona-project/dodona/host/store/storetest"
+	"github.com/dodona-project/dodona/internal/process/loopback"
 )
 
 // Managed services such as ElastiCache remove the CONFIG command.

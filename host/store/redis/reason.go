@@ -13,8 +13,8 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/dodona-project/dodona/host/internal/support/redistarget"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/redistarget"
 )
 
 // fault is what an error of the server's means to us.

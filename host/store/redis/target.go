@@ -1,6 +1,6 @@
 package redis
 
-import "github.com/dodona-project/dodona/host/internal/support/redistarget"
+import "github.com/dodona-project/dodona/host/store/redistarget"
 
 // A Target is a Redis deployment and the settings for connecting to it.
 type Target = redistarget.Target

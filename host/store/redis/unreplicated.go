@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/dodona-project/dodona/host/internal/state/replication"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/replication"
 )
 
 // Update implements store.Store. It has a value receiver, because a Store value has always had this method.

@@ -542,7 +542,7 @@ func (x *VisitorAssignment) GetCanary() bool {
 type TrafficState struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Counts          *v1.ComparedTraffic    `protobuf:"bytes,1,opt,name=counts,proto3" json:"counts,omitempty"`                                            // all requests, and the clients that are not in the table
-	Clients         []byte                 `protobuf:"bytes,2,opt,name=clients,proto3" json:"clients,omitempty"`                                          // table of per-client counters; see internal/comparison
+	Clients         []byte                 `protobuf:"bytes,2,opt,name=clients,proto3" json:"clients,omitempty"`                                          // table of per-client counters; see internal/evidence/comparison
 	Cutoff          uint32                 `protobuf:"fixed32,3,opt,name=cutoff,proto3" json:"cutoff,omitempty"`                                          // clients with this hash or a higher one are not tracked; 0 = all are
 	CanaryLatency   []uint32               `protobuf:"varint,4,rep,packed,name=canary_latency,json=canaryLatency,proto3" json:"canary_latency,omitempty"` // histograms
 	StableLatency   []uint32               `protobuf:"varint,5,rep,packed,name=stable_latency,json=stableLatency,proto3" json:"stable_latency,omitempty"`
@@ -550,7 +550,7 @@ type TrafficState struct {
 	Popularity      uint64                 `protobuf:"varint,7,opt,name=popularity,proto3" json:"popularity,omitempty"`
 	LastUsed        uint64                 `protobuf:"varint,8,opt,name=last_used,json=lastUsed,proto3" json:"last_used,omitempty"`                       // the service's request count at the route's last request
 	GraphqlErrors   []byte                 `protobuf:"bytes,9,opt,name=graphql_errors,json=graphqlErrors,proto3" json:"graphql_errors,omitempty"`         // one more counter for the rows of clients that have any
-	Visitors        []byte                 `protobuf:"bytes,10,opt,name=visitors,proto3" json:"visitors,omitempty"`                                       // table of each visitor's symptoms; see internal/comparison
+	Visitors        []byte                 `protobuf:"bytes,10,opt,name=visitors,proto3" json:"visitors,omitempty"`                                       // table of each visitor's symptoms; see internal/evidence/comparison
 	VisitorRequests uint64                 `protobuf:"varint,11,opt,name=visitor_requests,json=visitorRequests,proto3" json:"visitor_requests,omitempty"` // the requests in that table; it is used only if it has all of them
 	Addresses       []*AddressSymptom      `protobuf:"bytes,12,rep,name=addresses,proto3" json:"addresses,omitempty"`                                     // the most affected of the clients without a unit
 	Seconds         []*SymptomSecond       `protobuf:"bytes,20,rep,name=seconds,proto3" json:"seconds,omitempty"`                                         // the canary's latest symptoms, and those of its worst bursts

@@ -86,7 +86,7 @@ func (Concern_Kind) EnumDescriptor() ([]byte, []int) {
 	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{9, 0}
 }
 
-// outcomes/<service>: the sampled calls by route and client; see internal/judge.
+// outcomes/<service>: the sampled calls by route and client; see internal/evidence/judge.
 type Outcomes struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Usual         []byte                 `protobuf:"bytes,1,opt,name=usual,proto3" json:"usual,omitempty"`       // a table of the responses before the releases below

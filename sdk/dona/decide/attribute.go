@@ -4,8 +4,8 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/dodona-project/dodona/internal/routing/match"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/match"
 )
 
 // Attribute is a named request value for targeting rules. Create it with [String], [Int],

@@ -3,9 +3,9 @@ package decide
 import (
 	"strconv"
 
-	"github.com/dodona-project/dodona/sdk/dona/bucket"
-	"github.com/dodona-project/dodona/sdk/dona/internal/hash"
-	"github.com/dodona-project/dodona/sdk/dona/match"
+	"github.com/dodona-project/dodona/internal/routing/bucket"
+	"github.com/dodona-project/dodona/internal/routing/hash"
+	"github.com/dodona-project/dodona/internal/routing/match"
 )
 
 // unleashVariantSeed is the seed with which Unleash assigns variants.

@@ -16,9 +16,9 @@ package decide
 import (
 	"math/rand/v2"
 
+	"github.com/dodona-project/dodona/internal/routing/bucket"
+	"github.com/dodona-project/dodona/internal/routing/plan"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/bucket"
-	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
 
 // Request holds the inputs of a decision. All fields are optional. Decisions do not retain it,

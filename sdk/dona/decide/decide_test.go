@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/dodona-project/dodona/internal/routing/bucket"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/bucket"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 )
 

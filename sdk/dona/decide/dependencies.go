@@ -5,8 +5,8 @@ import (
 	"hash/fnv"
 	"slices"
 
+	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 // link resolves references between flags. A flag that depends on a missing or invalid one

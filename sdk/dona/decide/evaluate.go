@@ -4,9 +4,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/dodona-project/dodona/internal/routing/bucket"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/bucket"
-	"github.com/dodona-project/dodona/sdk/dona/internal/unit"
 )
 
 // ErrNoFlag says that the snapshot has no flag of that name.
@@ -36,7 +35,7 @@ func (p *Program) EvaluateFlag(key string, req *Request) (res FlagResult, err er
 
 func (p *Program) evaluateInto(key string, req *Request, res *FlagResult, explaining bool) error {
 	res.Index, res.Endpoint = -1, -1
-	unknown := req.Unit == unit.Unknown
+	unknown := req.Unit == bucket.UnknownUnit
 	if unknown {
 		req.Unit = "" // also for the caller, which then records no exposure
 	}

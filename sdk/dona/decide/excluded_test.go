@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/encoding/prototext"
 	"pgregory.net/rapid"
 
-	"github.com/dodona-project/dodona/internal/planweight"
+	"github.com/dodona-project/dodona/internal/routing/plan"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 )
@@ -155,7 +155,7 @@ func checkPlannedRequest(t *rapid.T) {
 	}
 
 	// Outside a rollout, an endpoint with a share comes before one without.
-	hasShare := func(e *donav1.Endpoint) bool { return planweight.Of(s.Plan, e) > 0 }
+	hasShare := func(e *donav1.Endpoint) bool { return plan.WeightsOf(s.Plan, e) > 0 }
 	mustHaveShare := s.LastResort.Canary == "" && slices.ContainsFunc(inSplit, hasShare)
 	withoutZonePlans := len(s.Plan.ZonePlans) == 0
 	if mustHaveShare && withoutZonePlans && !hasShare(s.Endpoints[res.Endpoint]) {

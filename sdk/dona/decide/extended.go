@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/routing/bucket"
+	"github.com/dodona-project/dodona/internal/routing/match"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/bucket"
-	"github.com/dodona-project/dodona/sdk/dona/match"
 )
 
 // extended is the compiled form of a value flag, a segment, or a routing flag with

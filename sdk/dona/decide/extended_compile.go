@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dodona-project/dodona/internal/routing/bucket"
+	"github.com/dodona-project/dodona/internal/routing/match"
+	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/bucket"
-	"github.com/dodona-project/dodona/sdk/dona/match"
-	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 // Limits of an extended flag.

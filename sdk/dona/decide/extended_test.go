@@ -8,10 +8,10 @@ import (
 
 	"google.golang.org/protobuf/encoding/prototext"
 
+	"github.com/dodona-project/dodona/internal/routing/bucket"
+	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/bucket"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
-	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 func routingFlag(t testing.TB, key string, rules ...string) *donav1.FlagRule {

@@ -3,9 +3,9 @@ package decide
 import (
 	"slices"
 
+	"github.com/dodona-project/dodona/internal/routing/plan"
+	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/plan"
-	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 // Failover picks an untried endpoint after an attempt on variant from has failed.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/routing/plan"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
 
 const (

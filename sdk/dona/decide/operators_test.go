@@ -40,7 +40,7 @@ func (g *golden) flag(t *testing.T) *donav1.FlagRule {
 // Whole decisions come to what the golden table says, with the screen and without,
 // and so does a flag that is evaluated alone.
 func TestOperators(t *testing.T) {
-	text, err := os.ReadFile("../match/testdata/operators.json")
+	text, err := os.ReadFile("../../../internal/routing/match/testdata/operators.json")
 	if err != nil {
 		t.Fatal(err)
 	}

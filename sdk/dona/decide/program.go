@@ -9,11 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/planweight"
+	"github.com/dodona-project/dodona/internal/routing/bucket"
+	"github.com/dodona-project/dodona/internal/routing/hash"
+	"github.com/dodona-project/dodona/internal/routing/plan"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/bucket"
-	"github.com/dodona-project/dodona/sdk/dona/internal/hash"
-	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
 
 // Program is a compiled snapshot. It is immutable to its users and safe for concurrent
@@ -214,8 +213,8 @@ func (c *compiler) addEndpoint(e *donav1.Endpoint, key string, loads *plan.Loads
 	p.endpoints = append(p.endpoints, Endpoint{ID: e.GetId(), Address: e.GetAddress(),
 		Variant: c.intern(e.GetVariant()), Region: c.intern(e.GetRegion()), Zone: c.intern(e.GetZone())})
 	d := detail{load: loads.Get(key), variant: i, weight: e.GetLbWeight()}
-	d.excluded = d.weight > 0 && planweight.Of(p.plan, e) == 0
-	d.zoneShare = d.excluded && planweight.SelectsInZone(p.plan, p.zone, e)
+	d.excluded = d.weight > 0 && plan.WeightsOf(p.plan, e) == 0
+	d.zoneShare = d.excluded && plan.SelectsInZone(p.plan, p.zone, e)
 	p.details = append(p.details, d)
 	return at
 }

@@ -13,10 +13,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/dodona-project/dodona/internal/routing/bucket"
+	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/bucket"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
-	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 // truth is three-valued logic: AND is min, OR is max and NOT is negation.

@@ -3,8 +3,8 @@ package decide
 import (
 	"math/bits"
 
+	"github.com/dodona-project/dodona/internal/routing/bucket"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/bucket"
 )
 
 // screen finds, among the first 64 flags, those that take a request, or may do so,

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dodona-project/dodona/internal/routing/bucket"
+	"github.com/dodona-project/dodona/internal/routing/match"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/bucket"
-	"github.com/dodona-project/dodona/sdk/dona/match"
 )
 
 // Trace is a human-readable record of one decision.

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/dodona-project/dodona/sdk/dona/bucket"
-	"github.com/dodona-project/dodona/sdk/dona/match"
-	"github.com/dodona-project/dodona/sdk/shared/flagrule"
+	"github.com/dodona-project/dodona/internal/routing/bucket"
+	"github.com/dodona-project/dodona/internal/routing/match"
+	"github.com/dodona-project/dodona/internal/spec/flagrule"
 )
 
 // ExplainFlag is EvaluateFlag with human-readable lines that show each condition tested.

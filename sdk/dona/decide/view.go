@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dodona-project/dodona/internal/routing/bucket"
+	"github.com/dodona-project/dodona/internal/routing/plan"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/bucket"
-	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
 
 // maxViews bounds the region lists for which tables are kept per snapshot. A

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/resolver"
 
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+	"github.com/dodona-project/dodona/internal/client/inflight"
 )
 
 type balancerBuilder struct{}
@@ -34,7 +34,7 @@ type connections struct {
 // connection is one to an address, shared by the endpoints that have it.
 type connection struct {
 	sub     balancer.SubConn
-	created flight.Moment
+	created inflight.Moment
 	ready   atomic.Bool // state is Ready, for pickers
 	failed  atomic.Bool // since it was created or last ready, so calls do not wait for it
 
@@ -97,7 +97,7 @@ func (b *connections) UpdateClientConnState(s balancer.ClientConnState) error {
 
 // connection creates a connection without opening it. It returns nil if gRPC rejects the request.
 func (b *connections) connection(a resolver.Address) *connection {
-	c := &connection{state: connectivity.Idle, created: flight.Now()}
+	c := &connection{state: connectivity.Idle, created: inflight.Now()}
 	creds := b.found.credentials
 	creds.transport = socketRecorder{creds.transport, a.Addr, b.found.hasDialer, &c.socket}
 	//nolint:staticcheck // there is no other way; one address is what it will take
@@ -149,7 +149,7 @@ func (b *connections) moved(address string, c *connection, s balancer.SubConnSta
 		c.lastError.Store(&s.ConnectionError)
 		c.failed.Store(true)
 		for _, id := range c.ids {
-			if refused := b.found.refused[id]; refused != nil && flight.Refused(s.ConnectionError) {
+			if refused := b.found.refused[id]; refused != nil && inflight.Refused(s.ConnectionError) {
 				refused()
 			}
 		}

@@ -10,13 +10,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/internal/client/inflight"
 	"github.com/dodona-project/dodona/sdk/dona"
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 )
 
 // call is one attempt of an RPC, or its wait for a connection.
 type call struct {
-	flight.Call
+	inflight.Call
 	pick   dona.Pick
 	route  *route
 	ctx    context.Context
@@ -60,9 +60,9 @@ func (r *route) start(info balancer.PickInfo, pick *dona.Pick, over *socket) *ca
 	return c
 }
 
-func (c *call) end(how flight.Ending, status flight.Status) {
+func (c *call) end(how inflight.Ending, status inflight.Status) {
 	if result, first := c.End(how, status); first {
-		flight.Report(&c.pick, result)
+		inflight.Report(&c.pick, result)
 	}
 }
 
@@ -73,10 +73,10 @@ func (c *call) done(info balancer.DoneInfo) {
 		c.Established()
 	}
 	how, result := c.classify(info)
-	if info.Err != nil && how != flight.CallerError {
+	if info.Err != nil && how != inflight.CallerError {
 		c.route.rpcs.update(c.ctx, func(h *history) { h.tried = append(slices.Clip(h.tried), c.Endpoint) })
 	}
-	if how == flight.CallerError && !info.BytesSent {
+	if how == inflight.CallerError && !info.BytesSent {
 		c.pick.Cancel() // so that end reports nothing
 	}
 	c.end(how, result)
@@ -86,38 +86,38 @@ func (c *call) done(info balancer.DoneInfo) {
 	}
 }
 
-func (c *call) classify(info balancer.DoneInfo) (flight.Ending, flight.Status) {
-	ok := flight.GRPCStatus(codes.OK)
+func (c *call) classify(info balancer.DoneInfo) (inflight.Ending, inflight.Status) {
+	ok := inflight.GRPCStatus(codes.OK)
 	if info.Err == nil {
 		if !info.BytesSent && !info.BytesReceived {
-			return flight.CallerError, ok // the connection closed first, and gRPC picks again
+			return inflight.CallerError, ok // the connection closed first, and gRPC picks again
 		}
-		return flight.Completed, ok
+		return inflight.Completed, ok
 	}
 	s := status.Convert(info.Err)
 	code := s.Code()
-	how, interrupted := flight.Interrupted(c.ctx)
+	how, interrupted := inflight.Interrupted(c.ctx)
 	switch {
 	case c.socket != nil && c.socket.aborted.Load():
-		return flight.CallerError, ok
+		return inflight.CallerError, ok
 	case code == codes.Canceled && (interrupted || s.Message() == "grpc: the client connection is closing"):
 		return how, ok
-	case code == codes.DeadlineExceeded && how == flight.Expired:
+	case code == codes.DeadlineExceeded && how == inflight.Expired:
 		if c.StreamMethod && info.BytesReceived || c.route.config.Failure(info.Err) {
 			return how, ok
 		}
 	case !info.BytesSent, (!info.BytesReceived || c.StreamMethod) && startsWith(s, unsentErrors),
 		code == codes.ResourceExhausted && startsWith(s, sizeErrors):
-		return flight.CallerError, ok
+		return inflight.CallerError, ok
 	}
 	failure := c.route.config.Failure(info.Err)
 	switch {
 	case failure && !info.BytesReceived:
-		return flight.Unreachable, ok
+		return inflight.Unreachable, ok
 	case failure && startsWith(s, connectionErrors):
-		return flight.Broken, ok
+		return inflight.Broken, ok
 	}
-	return flight.Completed, flight.Status{Code: code.String(), Failure: failure}
+	return inflight.Completed, inflight.Status{Code: code.String(), Failure: failure}
 }
 
 // grpc-go distinguishes its own errors from a server's status only by their text.

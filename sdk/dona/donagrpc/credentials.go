@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/resolver"
 
+	"github.com/dodona-project/dodona/internal/client/inflight"
+	"github.com/dodona-project/dodona/internal/client/mtls"
 	"github.com/dodona-project/dodona/sdk/dona"
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
-	"github.com/dodona-project/dodona/sdk/dona/internal/mtls"
 )
 
 // bundle holds the credentials that the balancer gives to each connection, in place of those in the
@@ -64,7 +64,7 @@ type socketRecorder struct {
 }
 
 func (r socketRecorder) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	r.latest.Store(&socket{Conn: raw, detour: r.hasDialer && flight.IsDetour(r.address, raw.RemoteAddr())})
+	r.latest.Store(&socket{Conn: raw, detour: r.hasDialer && inflight.IsDetour(r.address, raw.RemoteAddr())})
 	return r.TransportCredentials.ClientHandshake(ctx, authority, raw)
 }
 

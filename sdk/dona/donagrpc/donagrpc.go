@@ -27,9 +27,9 @@ import (
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/internal/client/inflight"
+	"github.com/dodona-project/dodona/internal/routing/bucket"
 	"github.com/dodona-project/dodona/sdk/dona"
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
-	"github.com/dodona-project/dodona/sdk/dona/internal/unit"
 )
 
 // Scheme is the URI scheme of targets, which have the form dona:///<service>.
@@ -102,7 +102,7 @@ func newBuilder(client *dona.Client, config Config) *builder {
 
 // failure is the default of Config.Failure: the codes by which a server says that
 // it is at fault.
-func failure(err error) bool { return flight.GRPCStatus(status.Code(err)).Failure }
+func failure(err error) bool { return inflight.GRPCStatus(status.Code(err)).Failure }
 
 func (b *builder) Scheme() string { return Scheme }
 
@@ -125,8 +125,8 @@ func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, opts res
 	r := &watcher{
 		cc: cc,
 		route: &route{
-			service: service, config: b.config, calls: flight.SetOf(service),
-			credentials: newBundle(service, opts), hasDialer: opts.Dialer != nil, forwardsUnit: unit.IsForwardedBy(b.client),
+			service: service, config: b.config, calls: inflight.SetOf(service),
+			credentials: newBundle(service, opts), hasDialer: opts.Dialer != nil, forwardsUnit: bucket.IsForwardedBy(b.client),
 		},
 		config: config,
 		ended:  make(chan struct{}),

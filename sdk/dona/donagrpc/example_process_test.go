@@ -8,8 +8,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/dodona-project/dodona/internal/client/donatest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 // The example's programs, processes of their own: two variants, and a client that

@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/dodona-project/dodona/internal/client/donatest"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/donagrpc"
-	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 func Example() {

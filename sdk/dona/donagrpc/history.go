@@ -5,7 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+	"github.com/dodona-project/dodona/internal/client/inflight"
 )
 
 // history is what earlier picks for one RPC have left behind.
@@ -57,8 +57,8 @@ func (s *histories) update(ctx context.Context, change func(*history)) {
 			s.mu.Unlock()
 			s.size.Add(-1)
 			if h.parked != nil {
-				how, _ := flight.Interrupted(ctx)
-				h.parked.end(how, flight.Status{})
+				how, _ := inflight.Interrupted(ctx)
+				h.parked.end(how, inflight.Status{})
 			}
 		})
 	}

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/stats"
 
-	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
+	"github.com/dodona-project/dodona/internal/client/donatest"
 )
 
 // killer stops servers during first attempts, but never during a retry. grpc-go repeats a

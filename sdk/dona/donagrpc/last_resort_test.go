@@ -8,10 +8,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/interop/grpc_testing"
 
+	"github.com/dodona-project/dodona/internal/client/donatest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/donagrpc"
-	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 func TestSilentEndpointServesUntilItRefuses(t *testing.T) {

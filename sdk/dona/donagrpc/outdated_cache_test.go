@@ -14,13 +14,13 @@ import (
 	"google.golang.org/grpc/interop/grpc_testing"
 	"google.golang.org/grpc/status"
 
-	"github.com/dodona-project/dodona/internal/reason"
-	"github.com/dodona-project/dodona/internal/reason/reasontest"
-	"github.com/dodona-project/dodona/internal/systest"
+	"github.com/dodona-project/dodona/internal/client/donatest"
+	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/testing/reasontest"
+	"github.com/dodona-project/dodona/internal/testing/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/donagrpc"
-	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 // restartWithOutdatedCache returns a client whose cache lists only old:80. The host, which is 20 ms away,
@@ -101,7 +101,7 @@ type denyingHost struct {
 }
 
 func (denyingHost) WatchConfig(*donav1.WatchConfigRequest, donav1.ControlPlane_WatchConfigServer) error {
-	return reasontest.Error(codes.PermissionDenied, reason.NotShared, "not shared")
+	return reasontest.Error(codes.PermissionDenied, protocol.NotShared, "not shared")
 }
 
 func TestDeniedCallerDoesNotWaitForReadiness(t *testing.T) {

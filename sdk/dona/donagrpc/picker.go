@@ -12,10 +12,10 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/dodona-project/dodona/internal/unitheader"
+	"github.com/dodona-project/dodona/internal/client/inflight"
+	"github.com/dodona-project/dodona/internal/client/mtls"
+	"github.com/dodona-project/dodona/internal/protocol"
 	"github.com/dodona-project/dodona/sdk/dona"
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
-	"github.com/dodona-project/dodona/sdk/dona/internal/mtls"
 )
 
 // picker decides calls over the connections as they were when it was made. The
@@ -121,7 +121,7 @@ func (p *picker) unitMetadata(value string) metadata.MD {
 	if !p.forwardsUnit {
 		return nil
 	}
-	return metadata.MD{unitheader.MetadataKey: {unitheader.Encode(value)}}
+	return metadata.MD{protocol.UnitMetadataKey: {protocol.EncodeUnit(value)}}
 }
 
 // decide keeps a parked call's pick while its snapshot is current. Deciding again
@@ -155,7 +155,7 @@ func (p *picker) skipFailed(ctx context.Context, req dona.Request, pick *dona.Pi
 		}
 		next, err := p.service.Failover(ctx, req, pick.Decision)
 		variant := pick.Endpoint.Variant
-		callersFault := ctx.Err() != nil || flight.Exhausted(cause)
+		callersFault := ctx.Err() != nil || inflight.Exhausted(cause)
 		if next.Endpoint.Variant == variant || callersFault || slices.Contains(h.unreachable, variant) {
 			pick.Cancel()
 		} else {
@@ -163,7 +163,7 @@ func (p *picker) skipFailed(ctx context.Context, req dona.Request, pick *dona.Pi
 			p.rpcs.update(ctx, func(kept *history) { kept.unreachable = h.unreachable })
 			c := p.newCall(ctx, pick)
 			p.calls.Begin(&c.Call)
-			c.end(flight.Unreachable, flight.Status{})
+			c.end(inflight.Unreachable, inflight.Status{})
 		}
 		if unavailable(err) && cause != nil {
 			p.reportExhaustion(ctx, h, cause)
@@ -181,7 +181,7 @@ func (p *picker) skipFailed(ctx context.Context, req dona.Request, pick *dona.Pi
 
 // reportExhaustion counts an RPC as unroutable, once, if the caller lacks the resources to connect.
 func (p *picker) reportExhaustion(ctx context.Context, h *history, cause error) {
-	if h.unroutable || !flight.Exhausted(cause) {
+	if h.unroutable || !inflight.Exhausted(cause) {
 		return
 	}
 	h.unroutable = true
@@ -229,7 +229,7 @@ func (p *picker) park(ctx context.Context, pick *dona.Pick, c *call) {
 // unpark stops tracking a wait whose pick was taken over or ended.
 func unpark(c *call) {
 	if c != nil {
-		c.End(flight.Completed, flight.Status{})
+		c.End(inflight.Completed, inflight.Status{})
 	}
 }
 

@@ -8,15 +8,15 @@ import (
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/serviceconfig"
 
+	"github.com/dodona-project/dodona/internal/client/inflight"
 	"github.com/dodona-project/dodona/sdk/dona"
-	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 )
 
 // route is what the calls of one connection are decided by.
 type route struct {
 	service *dona.Service
 	config  Config
-	calls   *flight.Set
+	calls   *inflight.Set
 	rpcs    histories
 
 	credentials  bundle
@@ -69,7 +69,7 @@ func (w *watcher) tell() {
 		return
 	}
 	refused := map[string]func(){}
-	for _, r := range flight.LastResorts(w.route.service) {
+	for _, r := range inflight.LastResorts(w.route.service) {
 		endpoints, refused[r.Endpoint.ID] = append(endpoints, r.Endpoint), r.Refused
 	}
 	// The state has no addresses. Another balancer would call them without any rule, and with

@@ -18,9 +18,9 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/tap"
 
-	"github.com/dodona-project/dodona/internal/unitheader"
+	"github.com/dodona-project/dodona/internal/client/mtls"
+	"github.com/dodona-project/dodona/internal/protocol"
 	"github.com/dodona-project/dodona/sdk/dona"
-	"github.com/dodona-project/dodona/sdk/dona/internal/mtls"
 )
 
 // NewServer is like grpc.NewServer, with the mTLS and the authorization of [dona.Client.Serve].
@@ -81,7 +81,7 @@ func admit(ctx context.Context, server *mtls.Server, info *tap.Info) (context.Co
 	method := info.FullMethodName
 	call := mtls.Call{
 		IsHealthCheck: method == grpc_health_v1.Health_Check_FullMethodName || slices.Contains(server.HealthPaths, method),
-		UnitHeader:    info.Header[unitheader.MetadataKey],
+		UnitHeader:    info.Header[protocol.UnitMetadataKey],
 	}
 	if remote, ok := peer.FromContext(ctx); ok {
 		call.Address = remote.Addr
@@ -101,7 +101,7 @@ func admit(ctx context.Context, server *mtls.Server, info *tap.Info) (context.Co
 	}
 	if call.UnitHeader != nil { // a handler that copies the metadata would pass it to anyone
 		incoming := info.Header.Copy()
-		delete(incoming, unitheader.MetadataKey)
+		delete(incoming, protocol.UnitMetadataKey)
 		ctx = metadata.NewIncomingContext(ctx, incoming)
 	}
 	return context.WithValue(admission.Context(ctx), admittedKey{}, true), nil

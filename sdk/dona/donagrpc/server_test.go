@@ -15,9 +15,9 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/interop/grpc_testing"
 
+	"github.com/dodona-project/dodona/internal/client/donatest"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/donagrpc"
-	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 func TestMain(m *testing.M) { donatest.Main(m) }

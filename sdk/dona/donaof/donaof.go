@@ -35,10 +35,10 @@ import (
 
 	of "github.com/open-feature/go-sdk/openfeature"
 
+	"github.com/dodona-project/dodona/internal/routing/bucket"
+	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
-	"github.com/dodona-project/dodona/sdk/dona/internal/unit"
-	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 // Config configures a [Provider]. The zero value is ready to use.
@@ -124,7 +124,7 @@ func evaluate[T any](ctx context.Context, p *Provider, flag string, otherwise T,
 		return fail(of.NewProviderNotReadyResolutionError(err.Error()))
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return fail(of.NewGeneralResolutionError(err.Error()))
-	case errors.Is(err, dona.ErrUnit) && req.Unit == unit.Unknown:
+	case errors.Is(err, dona.ErrUnit) && req.Unit == bucket.UnknownUnit:
 		return fail(of.NewInvalidContextResolutionError("flag " + flag + " depends on the targeting key, which must be a string"))
 	case errors.Is(err, dona.ErrUnit):
 		return fail(of.NewInvalidContextResolutionError("the targeting key must be a valid string: " + err.Error()))
@@ -175,7 +175,7 @@ func request(c of.FlattenedContext) dona.Request {
 			if key := reflect.ValueOf(v); key.Kind() == reflect.String {
 				req.Unit = key.String()
 			} else if v != nil {
-				req.Unit = unit.Unknown
+				req.Unit = bucket.UnknownUnit
 			}
 			continue
 		}

@@ -12,11 +12,11 @@ import (
 
 	of "github.com/open-feature/go-sdk/openfeature"
 
+	"github.com/dodona-project/dodona/internal/client/donatest"
+	"github.com/dodona-project/dodona/internal/routing/bucket"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
-	"github.com/dodona-project/dodona/sdk/dona/bucket"
 	"github.com/dodona-project/dodona/sdk/dona/donaof"
-	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 func TestReasonsAndErrors(t *testing.T) {

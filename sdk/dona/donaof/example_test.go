@@ -7,8 +7,8 @@ import (
 
 	"github.com/open-feature/go-sdk/openfeature"
 
+	"github.com/dodona-project/dodona/internal/client/donatest"
 	"github.com/dodona-project/dodona/sdk/dona/donaof"
-	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 func Example() {

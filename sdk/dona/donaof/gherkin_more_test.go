@@ -12,9 +12,9 @@ import (
 	"github.com/cucumber/godog"
 	of "github.com/open-feature/go-sdk/openfeature"
 
+	"github.com/dodona-project/dodona/internal/client/donatest"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/donaof"
-	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 // providers makes those that scenarios ask for, in every state.

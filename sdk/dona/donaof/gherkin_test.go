@@ -12,11 +12,11 @@ import (
 	"github.com/cucumber/godog"
 	of "github.com/open-feature/go-sdk/openfeature"
 
+	"github.com/dodona-project/dodona/internal/client/donatest"
+	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/donaof"
-	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
-	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 func TestMain(m *testing.M) { donatest.Main(m) }

@@ -43,9 +43,9 @@ import (
 	"go.opentelemetry.io/otel/metric"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/dodona-project/dodona/internal/process/otelenv"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
-	"github.com/dodona-project/dodona/sdk/shared/otelenv"
 )
 
 // scope names this package as the source of spans and metrics.

@@ -17,11 +17,11 @@ import (
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 	tracev1 "go.opentelemetry.io/proto/otlp/trace/v1"
 
+	"github.com/dodona-project/dodona/internal/client/donatest"
+	"github.com/dodona-project/dodona/internal/testing/otlptest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/donaotel"
-	"github.com/dodona-project/dodona/sdk/dona/donaotel/otlptest"
-	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 func TestMain(m *testing.M) { donatest.Main(m) }

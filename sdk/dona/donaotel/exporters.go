@@ -11,7 +11,7 @@ import (
 	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 
-	"github.com/dodona-project/dodona/sdk/shared/otelenv"
+	"github.com/dodona-project/dodona/internal/process/otelenv"
 )
 
 func tracerProvider(ctx context.Context, env *otelenv.Env) (_ *sdktrace.TracerProvider, err error) {

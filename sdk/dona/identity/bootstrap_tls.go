@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/dodona-project/dodona/sdk/shared/secretfile"
-	"github.com/dodona-project/dodona/sdk/shared/svidinfo"
+	"github.com/dodona-project/dodona/internal/svid"
+	"github.com/dodona-project/dodona/internal/text/secretfile"
 )
 
 // hostTLS accepts a server with a host SVID from one of the CAs in caFile or in the bundle
@@ -66,7 +66,7 @@ func findBootstrap(ctx context.Context, host string, config *tls.Config) (string
 		return "", status.Errorf(codes.Unavailable, "find the bootstrap listener of %s: %v", host, err)
 	}
 	defer func() { _ = conn.Close() }()
-	port := svidinfo.BootstrapPort(conn.(*tls.Conn).ConnectionState().PeerCertificates[0])
+	port := svid.BootstrapPort(conn.(*tls.Conn).ConnectionState().PeerCertificates[0])
 	if port == "" && apiPort == "7600" {
 		port = "7601" // the defaults
 	}

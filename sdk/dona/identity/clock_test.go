@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/client/donatest"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
-	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
 func TestSVIDIsReplacedAfterTheClockWentBack(t *testing.T) {

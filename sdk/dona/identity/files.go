@@ -9,9 +9,9 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/svid"
+	"github.com/dodona-project/dodona/internal/text/atomicfile"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
-	"github.com/dodona-project/dodona/sdk/shared/atomicfile"
-	"github.com/dodona-project/dodona/sdk/shared/svidinfo"
 )
 
 // lockWait is how long Save waits for another writer before it assumes a crash.
@@ -46,7 +46,7 @@ func Save(dir string, s *SVID) error {
 	}{
 		{svidfile.BundleFile, ".bundle.pem.next", bundle},
 		{svidfile.KeyFile, ".key.pem.next", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})},
-		{svidfile.CertFile, svidinfo.StagedCertFile, certs},
+		{svidfile.CertFile, svid.StagedCertFile, certs},
 	}
 	for _, f := range files {
 		if err := atomicfile.Write(filepath.Join(dir, f.staged), f.text); err != nil {
@@ -125,7 +125,7 @@ func (r *Rotating) changedOnDisk() *SVID {
 	}
 	r.onDisk = own
 	s := &SVID{X509: own, Bundle: bundle, got: time.Now()}
-	if issued := own.Certificates[0].NotBefore.Add(svidinfo.Backdate); issued.Before(s.got) {
+	if issued := own.Certificates[0].NotBefore.Add(svid.Backdate); issued.Before(s.got) {
 		s.got = issued
 	}
 	return s

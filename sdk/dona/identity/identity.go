@@ -27,9 +27,9 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/dodona-project/dodona/internal/versionskew"
+	"github.com/dodona-project/dodona/internal/protocol/versionskew"
+	"github.com/dodona-project/dodona/internal/svid"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/shared/svidinfo"
 )
 
 // An SVID is a certificate with its private key and trust bundle. Do not modify it.
@@ -51,7 +51,7 @@ func (s *SVID) expired() bool { return !time.Now().Before(s.Expires()) }
 // clockWentBack reports whether the wall clock was set back so far since the SVID was issued
 // that a host with the same clock considers it not yet valid.
 func (s *SVID) clockWentBack() bool {
-	return time.Now().Round(0).Before(s.got.Add(-svidinfo.Backdate))
+	return time.Now().Round(0).Before(s.got.Add(-svid.Backdate))
 }
 
 // source returns a Source that always has this SVID.

@@ -13,13 +13,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/dodona-project/dodona/sdk/shared/serviceaccount"
+	"github.com/dodona-project/dodona/internal/svid"
 )
 
 // obtain gets the SVID that follows current, which is nil at the first start. It renews
 // current if it can, and uses the token if current is revoked or about to expire.
 func (c *Config) obtain(ctx context.Context, current *SVID) (*SVID, error) {
-	if current == nil || serviceaccount.Issued(current.X509.Certificates[0]) && c.Token != nil {
+	if current == nil || svid.IssuedForServiceAccount(current.X509.Certificates[0]) && c.Token != nil {
 		return c.enroll(ctx, current)
 	}
 	next, err := c.renew(ctx, current)

@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/client/donatest"
+	"github.com/dodona-project/dodona/internal/svid"
+	"github.com/dodona-project/dodona/internal/testing/svidtest"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
-	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
-	"github.com/dodona-project/dodona/sdk/dona/svidtest"
-	"github.com/dodona-project/dodona/sdk/shared/svidinfo"
 )
 
 func TestFrozenHostDoesNotBlockRenewal(t *testing.T) {
@@ -34,7 +34,7 @@ func TestFailedSaveKeepsBothIdentities(t *testing.T) {
 	first, err := identity.Bootstrap(t.Context(), h.first, identity.Request{Token: "good"})
 	fatal(t, err)
 	fatal(t, identity.Save(dir, first))
-	obstacle := filepath.Join(dir, svidinfo.StagedCertFile) // fails the last write, as a full disk may
+	obstacle := filepath.Join(dir, svid.StagedCertFile) // fails the last write, as a full disk may
 	fatal(t, os.Mkdir(obstacle, 0o700))
 	onDisk := func() string {
 		files, err := svidfile.Open(dir, svidfile.Options{AllowExpired: true})
@@ -69,7 +69,7 @@ func TestInterruptedSaveIsReadable(t *testing.T) {
 	ca.Source("/svc/web").Write(t, dir)
 	want := ca.Source("/svc/web")
 	want.Write(t, next)
-	fatal(t, os.Rename(filepath.Join(next, svidfile.CertFile), filepath.Join(dir, svidinfo.StagedCertFile)))
+	fatal(t, os.Rename(filepath.Join(next, svidfile.CertFile), filepath.Join(dir, svid.StagedCertFile)))
 	fatal(t, os.Rename(filepath.Join(next, svidfile.KeyFile), filepath.Join(dir, svidfile.KeyFile)))
 	files, err := svidfile.Open(dir, svidfile.Options{})
 	fatal(t, err)

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/dodona-project/dodona/internal/testing/svidtest"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
-	"github.com/dodona-project/dodona/sdk/dona/svidtest"
 )
 
 func TestRenewPrefersTheErrorOfAHostThatResponds(t *testing.T) {

@@ -19,10 +19,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/dodona-project/dodona/internal/backoff"
-	"github.com/dodona-project/dodona/internal/cadence"
+	"github.com/dodona-project/dodona/internal/process/backoff"
+	"github.com/dodona-project/dodona/internal/process/polling"
+	"github.com/dodona-project/dodona/internal/svid"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
-	"github.com/dodona-project/dodona/sdk/shared/serviceaccount"
 )
 
 const (
@@ -238,7 +238,7 @@ func (r *Rotating) run(ctx context.Context) {
 		if until := time.Until(next); until > 0 {
 			select {
 			case <-ctx.Done():
-			case <-time.After(min(until, cadence.Until(pollInterval))):
+			case <-time.After(min(until, polling.Until(pollInterval))):
 			case <-r.wake:
 				if s.expired() {
 					next = attempted.Add(leastWait)
@@ -272,7 +272,7 @@ func (r *Rotating) run(ctx context.Context) {
 // renewal is when half of an SVID's lifetime is over, give or take a tenth of it, by the
 // wall clock.
 func (r *Rotating) renewal(s *SVID) time.Time {
-	if serviceaccount.Issued(s.X509.Certificates[0]) && r.config.Token == nil {
+	if svid.IssuedForServiceAccount(s.X509.Certificates[0]) && r.config.Token == nil {
 		return s.Expires() // only the agent that wrote it can renew it
 	}
 	return s.Expires().Add(-time.Duration(float64(lifeOf(s)) * (0.4 + 0.2*rand.Float64())))

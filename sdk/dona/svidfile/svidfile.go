@@ -27,10 +27,9 @@ import (
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
-	"github.com/dodona-project/dodona/internal/cadence"
-	"github.com/dodona-project/dodona/sdk/shared/pemkey"
-	"github.com/dodona-project/dodona/sdk/shared/secretfile"
-	"github.com/dodona-project/dodona/sdk/shared/svidinfo"
+	"github.com/dodona-project/dodona/internal/process/polling"
+	"github.com/dodona-project/dodona/internal/svid"
+	"github.com/dodona-project/dodona/internal/text/secretfile"
 )
 
 // Names of the files in an identity's directory.
@@ -133,7 +132,7 @@ func (s *Source) watch(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-cadence.Next(s.options.Every):
+		case <-polling.Next(s.options.Every):
 		}
 		err := s.look()
 		switch {
@@ -212,7 +211,7 @@ func (p places) load(allowExpired bool) (*identity, [sha256.Size]byte, error) {
 
 // interrupted returns the identity that a writer was saving when it was killed, or nil.
 func (p places) interrupted(allowExpired bool) *identity {
-	p.names[0] = filepath.Join(filepath.Dir(p.names[0]), svidinfo.StagedCertFile)
+	p.names[0] = filepath.Join(filepath.Dir(p.names[0]), svid.StagedCertFile)
 	f, _, err := p.read()
 	if err != nil {
 		return nil
@@ -264,7 +263,7 @@ func (f files) identity(now time.Time, allowExpired bool) (*identity, error) {
 			return nil, fmt.Errorf("%s %w", file.name, err)
 		}
 	}
-	svid, err := x509svid.Parse(f.cert, pemkey.ToPKCS8(f.key))
+	svid, err := x509svid.Parse(f.cert, svid.ToPKCS8(f.key))
 	if err != nil {
 		return nil, fmt.Errorf("%s and %s are not a valid SVID: %w", f.names[0], f.names[1], plain(err))
 	}

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/testing/svidtest"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
-	"github.com/dodona-project/dodona/sdk/dona/svidtest"
 )
 
 // TestSecretVolume uses the kubelet's layout: a sticky, world-writable directory of

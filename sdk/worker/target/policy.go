@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dodona-project/dodona/internal/routing/ingressrule"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	"github.com/dodona-project/dodona/sdk/dona/ingress"
 )
 
 // Refusal says that a policy does not let a target be reached. It is nobody's
@@ -110,7 +110,7 @@ func (h *hosts) add(pattern string, addresses *[]netip.Prefix, field string, i i
 	}
 	suffix, wild := strings.CutPrefix(text, "*.")
 	_, _, why := parseHost(suffix)
-	if err := ingress.CheckHost(text); err != nil || why != "" {
+	if err := ingressrule.CheckHost(text); err != nil || why != "" {
 		return fmt.Errorf("%s[%d] must be a DNS name, *.suffix or IP address, got %.64q", field, i, pattern)
 	}
 	if h.exact == nil {

@@ -7,8 +7,8 @@ import (
 	"net"
 	"testing"
 
+	"github.com/dodona-project/dodona/internal/testing/proxytest"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	"github.com/dodona-project/dodona/sdk/worker/proxytest"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 	"github.com/dodona-project/dodona/sdk/worker/upstream"
 )

@@ -3,7 +3,7 @@
 # installed outside the machines, so no engine or SSH server starts there.
 set -eu
 testdata=$(cd "$(dirname "$0")" && pwd)
-tools=$("$testdata/../../../../cmd/internal/systest/apps/testdata/install" conda actionlint docker-compose)
+tools=$("$testdata/../../../../internal/testing/e2e/apps/testdata/install" conda actionlint docker-compose)
 mkdir -p "$1/partial"
 cd "$1"
 cp -uL "$tools/bin/actionlint" "$(find "$tools" -type f -name docker-compose | head -1)" .

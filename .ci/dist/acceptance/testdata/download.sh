@@ -3,7 +3,7 @@
 # packed from conda-forge's packages, which the other tests of real applications also use.
 set -eu
 sites=$(cd "$(dirname "$0")" && pwd)
-python=$("$sites/../../../../cmd/internal/systest/apps/testdata/install" conda python=3.11 django=4.2.25 gunicorn=23.0.0 whitenoise=6.6.0)
+python=$("$sites/../../../../internal/testing/e2e/apps/testdata/install" conda python=3.11 django=4.2.25 gunicorn=23.0.0 whitenoise=6.6.0)
 mkdir -p "$1/wheels"
 cd "$1"
 for package in asgiref django sqlparse whitenoise; do

@@ -1,1 +1,1 @@
-../../../../cmd/internal/systest/transcript/transcript.go
+../../../../internal/testing/e2e/transcript/transcript.go

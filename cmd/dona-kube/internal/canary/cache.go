@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/discovery"
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // Annotations that stand in for a ReplicaSet's template, in the cache only.

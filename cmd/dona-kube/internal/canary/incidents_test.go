@@ -18,7 +18,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/discovery"
-	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/evidence/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

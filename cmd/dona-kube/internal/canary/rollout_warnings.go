@@ -8,8 +8,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/dodona-project/dodona/internal/text/line"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/plugin/line"
 )
 
 // noEvidence begins the Event about a rehearsal that compared no page.

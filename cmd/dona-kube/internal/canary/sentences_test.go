@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/internal/sentencetest"
+	"github.com/dodona-project/dodona/internal/testing/sentencetest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dodona-project/dodona/internal/text/line"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/plugin/line"
 )
 
 // This file adds the host's summary of a release to messages.

@@ -8,7 +8,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // Bindings lists the namespaces that may add endpoints to each service. Service names are

@@ -15,7 +15,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/evidence/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/systest"
+	"github.com/dodona-project/dodona/internal/testing/systest"
 )
 
 const (

@@ -14,8 +14,8 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/internal/backoff"
+	"github.com/dodona-project/dodona/internal/process/backoff"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/host/loopback"
+	"github.com/dodona-project/dodona/internal/process/loopback"
 )
 
 // testApp returns an App that runs in this process and writes to buffers.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dodona-project/dodona/internal/systest"
+	"github.com/dodona-project/dodona/internal/testing/systest"
 )
 
 // flagValues holds, by flag type, values that YAML, the rule syntax or a name could misread.

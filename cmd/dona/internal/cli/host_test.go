@@ -14,8 +14,8 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"github.com/dodona-project/dodona/cmd/dona/internal/server/demo"
-	"github.com/dodona-project/dodona/internal/systest"
+	"github.com/dodona-project/dodona/cmd/dona/internal/demo"
+	"github.com/dodona-project/dodona/internal/testing/systest"
 )
 
 // TestAgainstTheHost runs testdata/host against the real program, with a real

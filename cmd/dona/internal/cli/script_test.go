@@ -17,9 +17,9 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/dodona-project/dodona/host/loopback"
-	"github.com/dodona-project/dodona/internal/reason"
-	"github.com/dodona-project/dodona/internal/reason/reasontest"
+	"github.com/dodona-project/dodona/internal/process/loopback"
+	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/testing/reasontest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -154,7 +154,7 @@ func hostCommand(ts *testscript.TestScript, _ bool, args []string) {
 		ts.Check(err)
 		f.refuse = status.Error(codes.Code(n), strings.Join(args[2:], " "))
 	case "full":
-		f.refuse = reasontest.Error(codes.Unavailable, reason.StoreFull, "store: no space left")
+		f.refuse = reasontest.Error(codes.Unavailable, protocol.StoreFull, "store: no space left")
 	case "drop":
 		f.drops = 2
 	case "leave":

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/sdk/shared/buildinfo"
+	"github.com/dodona-project/dodona/internal/process/buildinfo"
 )
 
 func versionCommand(a *cliapp.App) *cobra.Command {

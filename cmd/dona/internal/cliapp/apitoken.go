@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/dodona-project/dodona/sdk/shared/secretfile"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
+	"github.com/dodona-project/dodona/internal/text/secretfile"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 )
 
 // defaultHTTPSHost is where API tokens go; the gRPC listener requires a certificate.

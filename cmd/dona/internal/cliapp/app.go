@@ -17,7 +17,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/cmd/dona/internal/terminal"
-	"github.com/dodona-project/dodona/cmd/internal/logqueue"
+	"github.com/dodona-project/dodona/internal/process/logqueue"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

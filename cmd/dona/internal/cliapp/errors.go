@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -57,7 +57,7 @@ type Error struct {
 	Seq   uint64 // first audit entry that failed verification, or 0
 	Cause string // why it failed
 
-	reason reason.Reason // of a rejected call
+	reason protocol.Reason // of a rejected call
 }
 
 func (f *Error) Error() string { return f.Message }
@@ -106,7 +106,7 @@ func (c *Conn) RPCError(operation string, err error) error {
 	if c.Ctx.Err() != nil {
 		return c.Ctx.Err()
 	}
-	st, cause := status.Convert(err), reason.Of(err)
+	st, cause := status.Convert(err), protocol.ReasonOf(err)
 	msg := operation + ": " + withFlagHint(st.Message())
 	switch st.Code() {
 	case codes.InvalidArgument:
@@ -117,10 +117,10 @@ func (c *Conn) RPCError(operation string, err error) error {
 		if why := c.unreachableAdvice(); why != "" {
 			return Failf("AWAY", "%s: %s", operation, why)
 		}
-		if cause == reason.StoreFull {
+		if cause == protocol.StoreFull {
 			return Failf("UNAVAILABLE", "%s; free or add space (see dona store info), then try again", msg)
 		}
-		if cause == reason.Plugin {
+		if cause == protocol.Plugin {
 			return Failf("UNAVAILABLE", "%s; try again when the plugin is running", msg)
 		}
 		return &Error{Exit: ExitFailed, Kind: "UNAVAILABLE", Message: msg + "; try again when the host is ready", reason: cause}

@@ -12,21 +12,21 @@ import (
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/status"
 
-	"github.com/dodona-project/dodona/internal/backoff"
-	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/process/backoff"
+	"github.com/dodona-project/dodona/internal/protocol"
 )
 
 // lacksStore reports whether a host rejected a call because it cannot use its store. Such
 // a call had no effect, so another host may be tried.
 func lacksStore(err error) bool {
-	return slices.Contains([]reason.Reason{reason.StoreUnavailable, reason.StoreFull, reason.StoreUnusable}, reason.Of(err))
+	return slices.Contains([]protocol.Reason{protocol.StoreUnavailable, protocol.StoreFull, protocol.StoreUnusable}, protocol.ReasonOf(err))
 }
 
 // AwaitStore repeats a call while the store is unavailable, until ctx expires. It never
 // repeats one that may have had an effect.
 func AwaitStore[R any](ctx context.Context, call func() (R, error)) (R, error) {
 	reply, err := call()
-	for reason.Of(err) == reason.StoreUnavailable {
+	for protocol.ReasonOf(err) == protocol.StoreUnavailable {
 		// The code stays UNAVAILABLE after a timeout, because scripts check for it.
 		timedOut := "timed out: " + status.Convert(err).Message()
 		if backoff.Sleep(ctx, reconnectInterval) != nil {
@@ -46,7 +46,7 @@ func (c *Conn) failOverUnary(ctx context.Context, method string, request, reply 
 	options = append(slices.Clip(options), grpc.Peer(&from), grpc.Trailer(&trailer))
 	for attempt := 1; ; attempt++ {
 		err := invoke(ctx, method, request, reply, conn, options...)
-		for _, warning := range trailer.Get(reason.WarningKey) {
+		for _, warning := range trailer.Get(protocol.WarningKey) {
 			c.owner.Warnf("%s", warning)
 		}
 		if !lacksStore(err) || attempt == len(c.addresses) || !c.switchHost(ctx, &from) {

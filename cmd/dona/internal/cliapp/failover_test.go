@@ -15,9 +15,9 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 
-	"github.com/dodona-project/dodona/host/loopback"
-	"github.com/dodona-project/dodona/internal/reason"
-	"github.com/dodona-project/dodona/internal/reason/reasontest"
+	"github.com/dodona-project/dodona/internal/process/loopback"
+	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/testing/reasontest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -57,9 +57,9 @@ func serveScripted(t *testing.T, failures ...error) string {
 }
 
 func TestCallsMoveToAHostWithAStore(t *testing.T) {
-	noStore := reasontest.Error(codes.Unavailable, reason.StoreUnavailable, "the store is unavailable; see the host log or run dona store info")
+	noStore := reasontest.Error(codes.Unavailable, protocol.StoreUnavailable, "the store is unavailable; see the host log or run dona store info")
 	bad := slices.Repeat([]error{noStore}, 1000)
-	waiting := slices.Repeat([]error{reasontest.Error(codes.Unavailable, reason.StoreUnavailable, "this host is waiting for its store")}, 1000)
+	waiting := slices.Repeat([]error{reasontest.Error(codes.Unavailable, protocol.StoreUnavailable, "this host is waiting for its store")}, 1000)
 	for _, c := range []struct {
 		name    string
 		hosts   [][]error
@@ -71,7 +71,7 @@ func TestCallsMoveToAHostWithAStore(t *testing.T) {
 		{"the store returns to one host", [][]error{bad[:2], waiting}, 0, ""},
 		{"no host has a store", [][]error{waiting, bad}, 3 * time.Second, "store"},
 		{"the only host has none", [][]error{bad}, 3 * time.Second, "the store is unavailable"},
-		{"a full store needs an operator", [][]error{{reasontest.Error(codes.Unavailable, reason.StoreFull, "store: no space left")}}, 0, "free or add space"},
+		{"a full store needs an operator", [][]error{{reasontest.Error(codes.Unavailable, protocol.StoreFull, "store: no space left")}}, 0, "free or add space"},
 		{"other errors are returned", [][]error{{noStore, status.Error(codes.Unavailable, "outcome unknown")}}, 0, "outcome unknown"},
 	} {
 		for kind, use := range map[string]func(*App, *Conn) error{
@@ -108,7 +108,7 @@ func TestCallReturnsToItsHostIfTheOtherFails(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	noStore := reasontest.Error(codes.Unavailable, reason.StoreUnavailable, "the store is unavailable")
+	noStore := reasontest.Error(codes.Unavailable, protocol.StoreUnavailable, "the store is unavailable")
 	a := New(nil, io.Discard, io.Discard, func(string) string { return "" })
 	a.Host, a.Timeout = serveScripted(t, noStore, noStore)+","+closed, time.Minute
 	if err := a.WithHost(t.Context(), func(c *Conn) error {

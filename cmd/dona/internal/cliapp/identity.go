@@ -13,11 +13,11 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/dodona-project/dodona/cmd/dona/internal/setup"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/setup"
+	"github.com/dodona-project/dodona/internal/svid/spiffesocket"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
-	"github.com/dodona-project/dodona/sdk/shared/spiffesocket"
 )
 
 // IdentitySource is an identity from files or from the Workload API.

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/internal/backoff"
+	"github.com/dodona-project/dodona/internal/process/backoff"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

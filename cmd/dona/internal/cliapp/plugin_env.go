@@ -3,7 +3,7 @@ package cliapp
 import (
 	"strings"
 
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // AddPluginEnv adds the variables of --env flags to the environment of a local plugin.

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/dodona-project/dodona/internal/backoff"
-	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/process/backoff"
+	"github.com/dodona-project/dodona/internal/protocol"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -85,7 +85,7 @@ func watch[Q, R any](c *Conn, operation string, reconnect bool, rpc streamRPC[Q,
 			return c.Ctx.Err()
 		case lacksStore(err) && attempt < len(c.addresses):
 			continue // the connection has moved to the next host
-		case !reconnect && reason.Of(err) == reason.StoreUnavailable && time.Since(start) < c.Timeout:
+		case !reconnect && protocol.ReasonOf(err) == protocol.StoreUnavailable && time.Since(start) < c.Timeout:
 			_ = backoff.Sleep(c.Ctx, reconnectInterval) // the next attempt reports a cancellation
 			continue
 		case !reconnect || !isTransient(err):

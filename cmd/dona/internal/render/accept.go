@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

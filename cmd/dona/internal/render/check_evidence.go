@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dodona-project/dodona/internal/checkoutput"
+	"github.com/dodona-project/dodona/internal/protocol/checkoutput"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

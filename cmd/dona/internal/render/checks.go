@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/comparison"
-	"github.com/dodona-project/dodona/internal/rehearsal"
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
+	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/residency"
+	"github.com/dodona-project/dodona/internal/protocol/residency"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

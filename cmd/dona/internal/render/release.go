@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dodona-project/dodona/internal/comparison"
-	"github.com/dodona-project/dodona/internal/rehearsal"
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
+	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

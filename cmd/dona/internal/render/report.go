@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/classify"
-	"github.com/dodona-project/dodona/internal/comparison"
-	"github.com/dodona-project/dodona/internal/uncaught"
+	"github.com/dodona-project/dodona/internal/evidence/classify"
+	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/evidence/uncaught"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

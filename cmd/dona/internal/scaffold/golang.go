@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/internal/pluginsources"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 )
 
 // Module is the path of this project's Go module.

@@ -13,9 +13,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dodona-project/dodona/cmd/internal/systest/workload"
-	"github.com/dodona-project/dodona/internal/simrelease"
-	"github.com/dodona-project/dodona/internal/systest"
+	"github.com/dodona-project/dodona/internal/testing/e2e/workload"
+	"github.com/dodona-project/dodona/internal/testing/simrelease"
+	"github.com/dodona-project/dodona/internal/testing/systest"
 	"github.com/dodona-project/dodona/plugins/plugintest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dodona-project/dodona/internal/systest"
+	"github.com/dodona-project/dodona/internal/testing/systest"
 )
 
 func TestAMissingAwaitIsNamed(t *testing.T) {

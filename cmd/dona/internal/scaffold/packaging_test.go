@@ -7,8 +7,8 @@ import (
 	"os"
 	"testing"
 
-	"github.com/dodona-project/dodona/cmd/internal/systest/workload"
-	"github.com/dodona-project/dodona/internal/systest"
+	"github.com/dodona-project/dodona/internal/testing/e2e/workload"
+	"github.com/dodona-project/dodona/internal/testing/systest"
 )
 
 // These plugins use native code, a library's data file and their own while they load, so they

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dodona-project/dodona/internal/simrelease"
+	"github.com/dodona-project/dodona/internal/testing/simrelease"
 	"github.com/dodona-project/dodona/plugins/plugintest"
 )
 
@@ -84,7 +84,7 @@ func TestNothingIsOverwrittenOrLeft(t *testing.T) {
 		"no such language":   {Kind: "probe", Name: "x", Lang: "perl"},
 		"a Python strategy":  {Kind: "strategy", Name: "x", Lang: Python},
 		"not a checkout":     {Kind: "probe", Name: "x", Checkout: dir},
-		"a checkout of else": {Kind: "probe", Name: "x", Checkout: "../../../../cmd/internal/bench"},
+		"a checkout of else": {Kind: "probe", Name: "x", Checkout: "../../../../internal/testing/bench"},
 	} {
 		to := filepath.Join(dir, "x")
 		if _, err := Write(to, o); err == nil {

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/terminal"
-	"github.com/dodona-project/dodona/internal/systest"
+	"github.com/dodona-project/dodona/internal/testing/systest"
 )
 
 const command = "dona rollout accept web --variant v2 --difference 'failure:POST /notes/new'"

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/dodona-project/dodona/internal/systest"
+	"github.com/dodona-project/dodona/internal/testing/systest"
 	"github.com/dodona-project/dodona/plugins/probe"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -31,7 +31,7 @@ type awayPlane struct {
 }
 
 func (*awayPlane) RegisterChecker(context.Context, *controlplanev1.RegisterCheckerRequest) (*controlplanev1.RegisterCheckerResponse, error) {
-	return &controlplanev1.RegisterCheckerResponse{ProtocolVersion: protocol, MaxInFlight: 8}, nil
+	return &controlplanev1.RegisterCheckerResponse{ProtocolVersion: protocolVersion, MaxInFlight: 8}, nil
 }
 
 func (*awayPlane) StreamCheckTasks(_ *controlplanev1.StreamCheckTasksRequest, stream grpc.ServerStreamingServer[controlplanev1.CheckTask]) error {

@@ -23,17 +23,17 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/dodona-project/dodona/internal/reason"
-	"github.com/dodona-project/dodona/internal/versionskew"
+	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/protocol/versionskew"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 
-	"github.com/dodona-project/dodona/internal/backoff"
+	"github.com/dodona-project/dodona/internal/process/backoff"
 	"github.com/dodona-project/dodona/plugins/probe"
 )
 
-// protocol is the version of the checkers' protocol that this package speaks.
-const protocol = 1
+// protocolVersion is the version of the checkers' protocol that this package speaks.
+const protocolVersion = 1
 
 const (
 	defaultProbe = "proxy" // of a task that names none
@@ -196,7 +196,7 @@ func (s *Session) stay(ctx context.Context) error {
 	for wait := leastWait; ; {
 		began := time.Now()
 		err := s.once(ctx, s.api())
-		s.idle.Store(reason.Of(err) == reason.NothingToCheck)
+		s.idle.Store(protocol.ReasonOf(err) == protocol.NothingToCheck)
 		s.connected.Store(false)
 		if ctx.Err() != nil || errors.Is(err, errFatal) {
 			return err
@@ -271,7 +271,7 @@ func (s *Session) register(ctx context.Context, api controlplanev1.CheckerContro
 	}
 	resp, err := api.RegisterChecker(limited, &controlplanev1.RegisterCheckerRequest{
 		CheckerId: s.config.CheckerID, InstanceId: s.config.InstanceID, Levels: s.config.Levels, MaxInFlight: uint32(s.config.MaxInFlight),
-		SupportedProtocolVersion: protocol, Probes: probes, Alarms: alarms, DetectsProtocol: true,
+		SupportedProtocolVersion: protocolVersion, Probes: probes, Alarms: alarms, DetectsProtocol: true,
 	})
 	if ctx.Err() == nil {
 		s.link.heard(err)
@@ -279,8 +279,8 @@ func (s *Session) register(ctx context.Context, api controlplanev1.CheckerContro
 	if err != nil {
 		return 0, verdict(err, true)
 	}
-	if resp.ProtocolVersion != protocol {
-		return 0, fmt.Errorf("%w: the control plane uses protocol version %d, this checker uses %d", errFatal, resp.ProtocolVersion, protocol)
+	if resp.ProtocolVersion != protocolVersion {
+		return 0, fmt.Errorf("%w: the control plane uses protocol version %d, this checker uses %d", errFatal, resp.ProtocolVersion, protocolVersion)
 	}
 	if s.Registrations.Add(1) == 1 {
 		close(s.registered)
@@ -295,7 +295,7 @@ func (s *Session) register(ctx context.Context, api controlplanev1.CheckerContro
 
 // verdict marks the errors that a retry cannot fix.
 func verdict(err error, registering bool) error {
-	if reason.Of(err) == reason.StaleCertificate {
+	if protocol.ReasonOf(err) == protocol.StaleCertificate {
 		return err // the certificate may still be renewed
 	}
 	switch status.Code(err) {

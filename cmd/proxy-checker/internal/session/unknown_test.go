@@ -16,8 +16,8 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/dodona-project/dodona/internal/testing/prototest"
 	"github.com/dodona-project/dodona/plugins/probe"
-	"github.com/dodona-project/dodona/proto/prototest"
 )
 
 // counted is quick, and counts.

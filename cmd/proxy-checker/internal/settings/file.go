@@ -5,8 +5,8 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/internal/startup"
 	"github.com/dodona-project/dodona/host/config"
-	"github.com/dodona-project/dodona/host/config/strict"
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/strict"
 	"github.com/dodona-project/dodona/plugins"
 )
 

@@ -4,8 +4,8 @@ import (
 	"maps"
 
 	"github.com/dodona-project/dodona/host/config"
+	"github.com/dodona-project/dodona/internal/text/secretfile"
 	"github.com/dodona-project/dodona/plugins"
-	"github.com/dodona-project/dodona/sdk/shared/secretfile"
 )
 
 // SecretFiles watches the files that the settings of probes refer to.

@@ -8,7 +8,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/dodona-project/dodona/cmd/internal/logqueue"
+	"github.com/dodona-project/dodona/internal/process/logqueue"
 )
 
 // Entry describes a finished request. It omits paths and headers, which can hold secrets.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/outlier"
-	"github.com/dodona-project/dodona/internal/backoff"
+	"github.com/dodona-project/dodona/internal/process/backoff"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker"
 	"github.com/dodona-project/dodona/sdk/worker/target"

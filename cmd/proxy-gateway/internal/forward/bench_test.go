@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/sdk/worker/proxytest"
+	"github.com/dodona-project/dodona/internal/testing/proxytest"
 )
 
 // cpu is the processor's time that this process has used.

@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
-	"github.com/dodona-project/dodona/internal/systest"
-	"github.com/dodona-project/dodona/sdk/worker/proxytest"
+	"github.com/dodona-project/dodona/internal/testing/proxytest"
+	"github.com/dodona-project/dodona/internal/testing/systest"
 )
 
 // What an HTTP upstream gets is this and nothing else.

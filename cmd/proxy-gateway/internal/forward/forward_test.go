@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dodona-project/dodona/internal/systest"
-	"github.com/dodona-project/dodona/sdk/worker/proxytest"
+	"github.com/dodona-project/dodona/internal/testing/proxytest"
+	"github.com/dodona-project/dodona/internal/testing/systest"
 )
 
 // curl gets pages through the gateway, with and without TLS, through each kind of proxy.

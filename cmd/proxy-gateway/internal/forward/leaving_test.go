@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
-	"github.com/dodona-project/dodona/internal/systest"
-	"github.com/dodona-project/dodona/sdk/worker/proxytest"
+	"github.com/dodona-project/dodona/internal/testing/proxytest"
+	"github.com/dodona-project/dodona/internal/testing/systest"
 )
 
 // A client that leaves while its upstream is being connected to: what is opened for it is

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/sdk/worker/proxytest"
+	"github.com/dodona-project/dodona/internal/testing/proxytest"
 )
 
 // A site may limit an exit's writes, and still serve its reads.

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dodona-project/dodona/internal/systest"
-	"github.com/dodona-project/dodona/sdk/worker/proxytest"
+	"github.com/dodona-project/dodona/internal/testing/proxytest"
+	"github.com/dodona-project/dodona/internal/testing/systest"
 )
 
 // program runs a program, and skips where there is none.

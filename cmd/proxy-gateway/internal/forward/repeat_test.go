@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
-	"github.com/dodona-project/dodona/sdk/worker/proxytest"
+	"github.com/dodona-project/dodona/internal/testing/proxytest"
 )
 
 // rotatingEndpoint fails two of three connections, with a response or by hanging up.

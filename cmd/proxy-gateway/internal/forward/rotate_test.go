@@ -12,8 +12,8 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/internal/wire"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
-	"github.com/dodona-project/dodona/internal/systest"
-	"github.com/dodona-project/dodona/sdk/worker/proxytest"
+	"github.com/dodona-project/dodona/internal/testing/proxytest"
+	"github.com/dodona-project/dodona/internal/testing/systest"
 )
 
 func TestBadMajority(t *testing.T) {

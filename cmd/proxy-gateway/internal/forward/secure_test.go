@@ -16,8 +16,8 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/internal/socket"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
-	"github.com/dodona-project/dodona/internal/systest"
-	"github.com/dodona-project/dodona/sdk/worker/proxytest"
+	"github.com/dodona-project/dodona/internal/testing/proxytest"
+	"github.com/dodona-project/dodona/internal/testing/systest"
 )
 
 // secured is a gateway whose address is a TLS listener.

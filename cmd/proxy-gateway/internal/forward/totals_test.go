@@ -16,7 +16,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/accesslog"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
-	"github.com/dodona-project/dodona/internal/systest"
+	"github.com/dodona-project/dodona/internal/testing/systest"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 

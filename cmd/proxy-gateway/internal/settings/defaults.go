@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/cmd/internal/startup"
-	"github.com/dodona-project/dodona/sdk/shared/units"
+	"github.com/dodona-project/dodona/internal/text/units"
 )
 
 const (

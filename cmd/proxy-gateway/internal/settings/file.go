@@ -7,8 +7,8 @@ import (
 	"github.com/dodona-project/dodona/cmd/internal/startup"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/clients"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
-	"github.com/dodona-project/dodona/host/config/strict"
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/strict"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 )
 

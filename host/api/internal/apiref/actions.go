@@ -4,7 +4,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/host/rollout"
+	"github.com/dodona-project/dodona/host/release/rollout"
 )
 
 // actions writes which action a rollout takes in which state, by asking the code

@@ -1,5 +1,5 @@
 // Command apiref generates docs/reference/api-control-plane.md and docs/reference/api-egress.md from the protocol
-// descriptors and comments, the access policy of host/api, the limits in host/limits and
+// descriptors and comments, the access policy of host/api, the limits in internal/spec/limits and
 // host/pool/poolconfig, and the rollout state machine. It also generates docs/reference/settings.md from
 // the definition of service files. "make docs" runs it at the repository
 // root, and a test fails if a page is out of date.

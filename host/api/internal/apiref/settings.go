@@ -8,8 +8,8 @@ import (
 	"strings"
 	"text/template"
 
-	"github.com/dodona-project/dodona/host/internal/domain/apply"
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/apply"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

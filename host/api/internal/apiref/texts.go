@@ -3,9 +3,9 @@ package main
 import (
 	"fmt"
 
-	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
-	"github.com/dodona-project/dodona/sdk/shared/flagrule"
+	"github.com/dodona-project/dodona/internal/spec/flagrule"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 const introduction = `

@@ -4,7 +4,7 @@ import (
 	"os"
 	"syscall"
 
-	"github.com/dodona-project/dodona/internal/childproc"
+	"github.com/dodona-project/dodona/internal/process/childproc"
 )
 
 // processAttributes gives a server its own process group, and kills it when the test process exits.

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/host/loopback"
+	"github.com/dodona-project/dodona/internal/process/loopback"
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/maintnotifications"
 )

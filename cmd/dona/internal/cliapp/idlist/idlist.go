@@ -12,10 +12,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/internal/inputlint"
-	"github.com/dodona-project/dodona/sdk/shared/flagrule"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
+	"github.com/dodona-project/dodona/internal/spec/flagrule"
+	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 )
 
 const (
@@ -38,7 +37,7 @@ func Parse[T any](a *cliapp.App, rule string, parse func(string) (T, error)) (pa
 	}
 	parsed, err = parse(rule)
 	conditions, _ := flagrule.ParseConditions(rule) // those before any arrow
-	return parsed, inputlint.RuleWarning(rule, conditions), err
+	return parsed, flagrule.RuleWarning(rule, conditions), err
 }
 
 // read returns a file's distinct IDs, sorted, so that reordering the file changes nothing.

@@ -13,7 +13,7 @@ import (
 	"unicode/utf16"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/sdk/shared/flagrule"
+	"github.com/dodona-project/dodona/internal/spec/flagrule"
 )
 
 func parseStdin(content string) ([]string, error) {

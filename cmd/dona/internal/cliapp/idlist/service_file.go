@@ -6,8 +6,8 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/sdk/shared/flagrule"
-	"github.com/dodona-project/dodona/sdk/shared/yamldoc"
+	"github.com/dodona-project/dodona/internal/spec/flagrule"
+	"github.com/dodona-project/dodona/internal/text/yamldoc"
 )
 
 // ResolveServiceFile returns the rules of a service file that use in_file, each with its

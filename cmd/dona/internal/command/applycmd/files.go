@@ -6,8 +6,8 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp/idlist"
+	"github.com/dodona-project/dodona/internal/text/yamldoc"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/shared/yamldoc"
 )
 
 // maxServiceFiles is the size of all files together. It fits in the host's 4 MiB request.

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // A finder expands the paths of -f to file names.

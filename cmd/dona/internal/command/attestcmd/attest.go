@@ -13,11 +13,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/host/audit/attestset"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/internal/residency"
+	"github.com/dodona-project/dodona/host/residency/attestset"
+	"github.com/dodona-project/dodona/internal/protocol/residency"
+	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 	"github.com/dodona-project/dodona/sdk/attest"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // Command returns dona attest.

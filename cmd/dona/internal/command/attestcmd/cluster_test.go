@@ -23,11 +23,11 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/audit/residencyreport"
+	"github.com/dodona-project/dodona/host/residency/residencyreport"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
-	"github.com/dodona-project/dodona/internal/attestindex"
-	"github.com/dodona-project/dodona/internal/residency"
+	"github.com/dodona-project/dodona/internal/protocol/attestindex"
+	"github.com/dodona-project/dodona/internal/protocol/residency"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

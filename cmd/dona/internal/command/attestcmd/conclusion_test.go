@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/host/audit/residencyreport"
-	"github.com/dodona-project/dodona/internal/attestindex"
-	"github.com/dodona-project/dodona/internal/residency"
+	"github.com/dodona-project/dodona/host/residency/residencyreport"
+	"github.com/dodona-project/dodona/internal/protocol/attestindex"
+	"github.com/dodona-project/dodona/internal/protocol/residency"
 )
 
 func TestConclusion(t *testing.T) {

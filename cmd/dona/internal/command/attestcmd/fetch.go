@@ -13,12 +13,12 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/host/audit/attestset"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/internal/attestindex"
+	"github.com/dodona-project/dodona/host/residency/attestset"
+	"github.com/dodona-project/dodona/internal/protocol/attestindex"
+	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/text/units"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/attest"
-	"github.com/dodona-project/dodona/sdk/shared/units"
 )
 
 func fetchCommand(a *cliapp.App) *cobra.Command {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/host/audit/attestset"
+	"github.com/dodona-project/dodona/host/residency/attestset"
 )
 
 // partialDir returns where a set is until its fetch is complete.

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/internal/backoff"
+	"github.com/dodona-project/dodona/internal/process/backoff"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

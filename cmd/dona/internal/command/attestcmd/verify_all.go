@@ -11,10 +11,10 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/host/audit/attestset"
-	"github.com/dodona-project/dodona/host/audit/residencyreport"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/internal/residency"
+	"github.com/dodona-project/dodona/host/residency/attestset"
+	"github.com/dodona-project/dodona/host/residency/residencyreport"
+	"github.com/dodona-project/dodona/internal/protocol/residency"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	"github.com/dodona-project/dodona/sdk/attest"
 )
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/audit/attestset"
-	"github.com/dodona-project/dodona/host/audit/residencyreport"
+	"github.com/dodona-project/dodona/host/residency/attestset"
+	"github.com/dodona-project/dodona/host/residency/residencyreport"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/attest"
 )

@@ -20,8 +20,8 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/attestindex"
-	"github.com/dodona-project/dodona/internal/residency"
+	"github.com/dodona-project/dodona/internal/protocol/attestindex"
+	"github.com/dodona-project/dodona/internal/protocol/residency"
 )
 
 var (

@@ -15,17 +15,17 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/browser"
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/browser/chromium"
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/fetch"
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/report"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/internal/browser"
-	"github.com/dodona-project/dodona/internal/browser/chromium"
-	"github.com/dodona-project/dodona/internal/classify"
-	"github.com/dodona-project/dodona/internal/explore"
-	"github.com/dodona-project/dodona/internal/rehearsal"
-	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
-	"github.com/dodona-project/dodona/internal/rehearsal/report"
-	"github.com/dodona-project/dodona/internal/rehearsal/settings"
+	"github.com/dodona-project/dodona/internal/evidence/classify"
+	"github.com/dodona-project/dodona/internal/spec/explore"
+	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
 
@@ -122,7 +122,7 @@ func (o *options) run(ctx context.Context, a *cliapp.App, oldURL, newURL string)
 	if v.areLocal() {
 		spec.ExplorePages = cmp.Or(spec.ExplorePages, explore.WholeSitePages)
 	}
-	in := settings.Input(spec, v.pages(spec.RehearsePaths), spec.Accept)
+	in := rehearse.Input(spec, v.pages(spec.RehearsePaths), spec.Accept)
 	in.SuccessStatuses, in.FailureStatuses = limits.HTTPStatuses(spec.SuccessStatuses), limits.HTTPStatuses(spec.FailureStatuses)
 	in.LoginPaths = v.resolve(in.LoginPaths)
 	if env.Browser, err = o.startBrowser(ctx, a, in); err != nil {
@@ -135,7 +135,7 @@ func (o *options) run(ctx context.Context, a *cliapp.App, oldURL, newURL string)
 		defer env.Browser.Close()
 		env.Public = fetch.NewPublicTransport()
 	}
-	found, err := rehearse(ctx, a, env, in)
+	found, err := runRehearsal(ctx, a, env, in)
 	if err != nil {
 		return err
 	}
@@ -174,8 +174,8 @@ func (v *versions) defaultMode() string {
 
 // startBrowser returns nil if no browser is required or, by default, available.
 func (o *options) startBrowser(ctx context.Context, a *cliapp.App, in *pluginv1.Rehearsal) (browser.Browser, error) {
-	required := settings.RequiresBrowser(in) || o.program != ""
-	if in.Explore != "" && !settings.RequiresBrowser(in) {
+	required := rehearse.RequiresBrowser(in) || o.program != ""
+	if in.Explore != "" && !rehearse.RequiresBrowser(in) {
 		return nil, nil
 	}
 	started, err := o.launch(ctx)
@@ -210,8 +210,8 @@ func (o *options) launch(ctx context.Context) (browser.Browser, error) {
 	return chromium.Launch(ctx, program)
 }
 
-// rehearse shows its progress on a terminal, and otherwise logs it now and then.
-func rehearse(ctx context.Context, a *cliapp.App, env rehearsal.Options, in *pluginv1.Rehearsal) (found *report.Result, err error) {
+// runRehearsal shows its progress on a terminal, and otherwise logs it now and then.
+func runRehearsal(ctx context.Context, a *cliapp.App, env rehearsal.Options, in *pluginv1.Rehearsal) (found *report.Result, err error) {
 	// A crawl makes much garbage and keeps little, so it collects less often, within a limit.
 	defer debug.SetGCPercent(debug.SetGCPercent(gcPercent))
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(softMemoryLimit))

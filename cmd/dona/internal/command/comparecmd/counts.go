@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dodona-project/dodona/internal/rehearsal/report"
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/report"
 )
 
 // A tone is how much attention something requires. Its value is a class of the console's style sheet.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dodona-project/dodona/internal/rehearsal/report"
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/report"
 )
 
 const (

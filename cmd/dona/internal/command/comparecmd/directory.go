@@ -12,9 +12,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/discover"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/internal/classify"
-	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	"github.com/dodona-project/dodona/internal/evidence/classify"
 )
 
 // maxDirectoryEntries limits the search for a directory's pages.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dodona-project/dodona/internal/rehearsal/report"
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/report"
 )
 
 // An overview arranges a result for a person: the worst finding comes first, and each page has one

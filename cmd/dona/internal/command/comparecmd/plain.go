@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/report"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/internal/rehearsal/report"
 )
 
 // The limits of the plain text. The reports and --json have the rest.

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/dodona-project/dodona/internal/rehearsal/report"
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/report"
 )
 
 // These repeat a part of host/console/src, and a test keeps them equal.

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/report"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/internal/explore"
-	"github.com/dodona-project/dodona/internal/rehearsal"
-	"github.com/dodona-project/dodona/internal/rehearsal/report"
+	"github.com/dodona-project/dodona/internal/spec/explore"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

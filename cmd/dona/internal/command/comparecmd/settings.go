@@ -9,14 +9,14 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/host/config/strict"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/internal/comparison"
-	"github.com/dodona-project/dodona/internal/explore"
-	"github.com/dodona-project/dodona/internal/rehearsal/settings"
-	"github.com/dodona-project/dodona/internal/safepath"
+	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/evidence/safepath"
+	"github.com/dodona-project/dodona/internal/spec/explore"
+	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
+	"github.com/dodona-project/dodona/internal/spec/strict"
+	"github.com/dodona-project/dodona/internal/text/yamldoc"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/shared/yamldoc"
 )
 
 const (
@@ -28,7 +28,7 @@ const (
 func (o *options) settings(a *cliapp.App) (*donav1.StartRolloutRequest, error) {
 	spec := &donav1.StartRolloutRequest{}
 	err := cmp.Or(
-		checkFlag("--path", settings.CheckPath, o.paths...), checkFlag("--exclude", safepath.CheckPrefix, o.exclude...),
+		checkFlag("--path", rehearse.CheckPath, o.paths...), checkFlag("--exclude", safepath.CheckPrefix, o.exclude...),
 		checkFlag("--accept", comparison.CheckDifference, o.accepted...),
 	)
 	if err != nil {
@@ -117,7 +117,7 @@ func rolloutFields(spec *donav1.StartRolloutRequest) strict.Fields {
 	ignore := func(strict.Value) {}
 	fields := strict.Fields{
 		"analysis":         ignore,
-		"rehearse_paths":   list(&spec.RehearsePaths, settings.CheckPath),
+		"rehearse_paths":   list(&spec.RehearsePaths, rehearse.CheckPath),
 		"rehearse_exclude": list(&spec.RehearseExclude, safepath.CheckPrefix),
 		"success_statuses": list(&spec.SuccessStatuses, checkStatus),
 		"failure_statuses": list(&spec.FailureStatuses, checkStatus),
@@ -129,7 +129,7 @@ func rolloutFields(spec *donav1.StartRolloutRequest) strict.Fields {
 			v.Bool(spec.Inspect)
 		},
 		"accept": func(v strict.Value) {
-			v.Items(comparison.MaxAccepted, func(_ int, item strict.Value) { spec.Accept = append(spec.Accept, settings.ReadAccepted(item)) })
+			v.Items(comparison.MaxAccepted, func(_ int, item strict.Value) { spec.Accept = append(spec.Accept, rehearse.ReadAccepted(item)) })
 		},
 		"warmup": func(v strict.Value) {
 			var d time.Duration
@@ -150,7 +150,7 @@ func readLogin(v strict.Value) *donav1.ExploreLogin {
 		return func(v strict.Value) { v.String(into, nil) }
 	}
 	login := &donav1.ExploreLogin{}
-	if !settings.RejectPassword(v) {
+	if !rehearse.RejectPassword(v) {
 		v.Fields(strict.Fields{"page": text(&login.Page), "user": text(&login.User), "header": text(&login.Header)})
 	}
 	return login

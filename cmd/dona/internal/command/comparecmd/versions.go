@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/fetch"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/internal/classify"
-	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
-	"github.com/dodona-project/dodona/internal/safepath"
+	"github.com/dodona-project/dodona/internal/evidence/classify"
+	"github.com/dodona-project/dodona/internal/evidence/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

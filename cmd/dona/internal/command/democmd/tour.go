@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/cmd/dona/internal/server/demo"
+	"github.com/dodona-project/dodona/cmd/dona/internal/demo"
 )
 
 func tourCommand(a *cliapp.App) *cobra.Command {

@@ -12,10 +12,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/spec/flagrule"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
-	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 type explainFlags struct {

@@ -12,10 +12,10 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/internal/signingkey"
+	"github.com/dodona-project/dodona/internal/text/semver"
 	"github.com/dodona-project/dodona/plugins/lock"
+	"github.com/dodona-project/dodona/plugins/signingkey"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/shared/semver"
 )
 
 // changeTimeout is the default --timeout of a pin change, which waits twice for the members.

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/internal/signingkey"
+	"github.com/dodona-project/dodona/plugins/signingkey"
 )
 
 // signingKeyFile returns --key, DONA_PLUGIN_KEY, or the key that dona-host init or dona setup created.

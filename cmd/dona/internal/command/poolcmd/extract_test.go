@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/internal/reason"
-	"github.com/dodona-project/dodona/internal/reason/reasontest"
+	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/testing/reasontest"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 
@@ -38,9 +38,9 @@ func (p *scriptedPool) ListWorkers(context.Context, *controlplanev1.ListWorkersR
 func TestExtractWaits(t *testing.T) {
 	const timeout = 30 * time.Second
 	var (
-		draining = reasontest.Error(codes.ResourceExhausted, reason.ProxiesDraining, "no proxy is free, healthy and valid for long enough; matching proxies are being drained from workers, try again")
-		loading  = reasontest.Error(codes.Unavailable, reason.NoCredentials, "this host lacks the credentials for the free proxies; check its log or try another host")
-		replay   = reasontest.Error(codes.Unavailable, reason.NoCredentials, "this host does not have the credentials for these proxies yet; retry the same request")
+		draining = reasontest.Error(codes.ResourceExhausted, protocol.ProxiesDraining, "no proxy is free, healthy and valid for long enough; matching proxies are being drained from workers, try again")
+		loading  = reasontest.Error(codes.Unavailable, protocol.NoCredentials, "this host lacks the credentials for the free proxies; check its log or try another host")
+		replay   = reasontest.Error(codes.Unavailable, protocol.NoCredentials, "this host does not have the credentials for these proxies yet; retry the same request")
 	)
 	for name, c := range map[string]struct {
 		pool scriptedPool

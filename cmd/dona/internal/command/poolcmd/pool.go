@@ -11,9 +11,9 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/host/config/strict"
-	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
+	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/strict"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 

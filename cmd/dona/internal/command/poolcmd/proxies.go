@@ -15,10 +15,10 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/proxylist"
-	"github.com/dodona-project/dodona/internal/backoff"
-	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/process/backoff"
+	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 
@@ -323,8 +323,8 @@ func extract(c *cliapp.Conn, request *controlplanev1.ExtractRequest) (*controlpl
 	var queriedWorkers, nothingToDrain bool
 	for deadline := time.Now().Add(c.Timeout); ; {
 		reply, err := cliapp.Call(c, "extraction", c.Pool.Extract, request)
-		draining := errors.Is(err, reason.ProxiesDraining) && !nothingToDrain
-		if !draining && !errors.Is(err, reason.NoCredentials) || time.Now().After(deadline) {
+		draining := errors.Is(err, protocol.ProxiesDraining) && !nothingToDrain
+		if !draining && !errors.Is(err, protocol.NoCredentials) || time.Now().After(deadline) {
 			return reply, err
 		}
 		if draining && !queriedWorkers {

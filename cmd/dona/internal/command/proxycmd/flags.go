@@ -18,12 +18,11 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp/workload"
-	"github.com/dodona-project/dodona/cmd/dona/internal/server/autotls"
-	"github.com/dodona-project/dodona/cmd/dona/internal/server/proxy"
-	"github.com/dodona-project/dodona/cmd/dona/internal/sitefile"
+	"github.com/dodona-project/dodona/cmd/dona/internal/proxy"
+	"github.com/dodona-project/dodona/cmd/dona/internal/proxy/autotls"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/sitefile"
 	"github.com/dodona-project/dodona/cmd/internal/certfile"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/internal/upstreamtimeout"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
@@ -73,7 +72,7 @@ func (f *proxyFlags) add(fs *pflag.FlagSet) {
 	fs.StringVar(&f.upstreamName, "upstream-server-name", "", "name in endpoint certificates; implies --upstream-tls (default: the service name)")
 	fs.BoolVar(&f.upstreamSPIFFE, "upstream-spiffe", false, "connect to endpoints with mTLS and require the SPIFFE ID of their service")
 	fs.BoolVar(&c.Ingress.HTTP2, "upstream-http2", false, "use HTTP/2 to endpoints for all requests, not only gRPC")
-	fs.DurationVar(&c.Ingress.Timeout, "upstream-timeout", upstreamtimeout.Initial, "how long to wait for an endpoint before responding 504; if set, it overrides the service's policy; 0 = no limit")
+	fs.DurationVar(&c.Ingress.Timeout, "upstream-timeout", limits.InitialUpstreamTimeout, "how long to wait for an endpoint before responding 504; if set, it overrides the service's policy; 0 = no limit")
 	fs.DurationVar(&c.Ingress.IdleTimeout, "upstream-idle-timeout", 1500*time.Millisecond, "how long to keep an idle HTTP/1.1 connection to an endpoint; 0 = do not reuse connections")
 	fs.StringSliceVar(&f.failures, "failure-status", nil, "also report these statuses as failures, such as 404, 4xx, 400-403 or NOT_FOUND")
 	fs.StringSliceVar(&f.successes, "success-status", nil, "never report these statuses as failures")

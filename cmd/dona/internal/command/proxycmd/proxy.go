@@ -12,13 +12,13 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp/workload"
-	"github.com/dodona-project/dodona/cmd/dona/internal/envflags"
-	"github.com/dodona-project/dodona/cmd/dona/internal/server/autotls"
-	"github.com/dodona-project/dodona/cmd/dona/internal/server/proxy"
+	"github.com/dodona-project/dodona/cmd/dona/internal/proxy"
+	"github.com/dodona-project/dodona/cmd/dona/internal/proxy/autotls"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/envflags"
 	"github.com/dodona-project/dodona/cmd/internal/sdnotify"
-	"github.com/dodona-project/dodona/internal/listenerid"
+	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/svid/svidmetric"
 	"github.com/dodona-project/dodona/sdk/dona"
-	"github.com/dodona-project/dodona/sdk/shared/svidmetric"
 )
 
 const (
@@ -62,8 +62,8 @@ $DONA_PROXY_FLAGS has the flags that apply unless the command line sets them.`,
 }
 
 func runProxy(ctx context.Context, a *cliapp.App, f *proxyFlags) error {
-	var listenerID listenerid.ID
-	ctx = listenerid.NewContext(ctx, &listenerID)
+	var listenerID protocol.ListenerID
+	ctx = protocol.WithListenerID(ctx, &listenerID)
 	options := []dona.Option{
 		dona.WithZone(cmp.Or(f.zone, a.Getenv("DONA_ZONE"))),
 		dona.WithStreamGrace(f.streamGrace),

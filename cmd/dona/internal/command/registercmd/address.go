@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/cmd/dona/internal/server/register"
+	"github.com/dodona-project/dodona/cmd/dona/internal/register"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/cmd/dona/internal/container"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/container"
 )
 
 // An ownedContainer runs an image that dona ship has installed, in place of the command.

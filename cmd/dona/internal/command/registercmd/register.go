@@ -25,9 +25,9 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp/workload"
-	"github.com/dodona-project/dodona/cmd/dona/internal/server/register"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/internal/childproc"
+	"github.com/dodona-project/dodona/cmd/dona/internal/register"
+	"github.com/dodona-project/dodona/internal/process/childproc"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // Command returns dona register.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // Without the lock, the instances of one variant would all pick the same port.

@@ -6,11 +6,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/cmd/dona/internal/envflags"
-	"github.com/dodona-project/dodona/internal/comparison"
-	"github.com/dodona-project/dodona/internal/explore"
-	"github.com/dodona-project/dodona/internal/safepath"
-	"github.com/dodona-project/dodona/sdk/shared/units"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/envflags"
+	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/evidence/safepath"
+	"github.com/dodona-project/dodona/internal/spec/explore"
+	"github.com/dodona-project/dodona/internal/text/units"
 )
 
 func (o *options) addRehearsalFlags(flags *pflag.FlagSet) {

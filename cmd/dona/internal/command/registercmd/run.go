@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/cmd/dona/internal/envflags"
-	"github.com/dodona-project/dodona/cmd/dona/internal/server/register"
-	"github.com/dodona-project/dodona/cmd/dona/internal/sharedenv"
+	"github.com/dodona-project/dodona/cmd/dona/internal/register"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/envflags"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/sharedenv"
 	"github.com/dodona-project/dodona/cmd/internal/sdnotify"
 )
 

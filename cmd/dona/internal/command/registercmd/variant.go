@@ -11,12 +11,12 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp/workload"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/internal/backoff"
-	"github.com/dodona-project/dodona/internal/reason"
-	"github.com/dodona-project/dodona/internal/rehearsal"
+	"github.com/dodona-project/dodona/internal/process/backoff"
+	"github.com/dodona-project/dodona/internal/protocol"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -44,7 +44,7 @@ func followVariant(ctx context.Context, a *cliapp.App, w *workload.Workload, e d
 			w.Log.Warn("cannot watch the variant; the application keeps running", "error", err)
 		}
 		wait := rejectedRetry
-		if reason.Of(err) == reason.StaleCertificate { // the next connection has the renewed one
+		if protocol.ReasonOf(err) == protocol.StaleCertificate { // the next connection has the renewed one
 			wait = expiredRetry
 		}
 		if backoff.Sleep(ctx, wait) != nil {

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/backoff"
-	"github.com/dodona-project/dodona/internal/preview"
+	"github.com/dodona-project/dodona/internal/process/backoff"
+	"github.com/dodona-project/dodona/internal/protocol/preview"
 )
 
 const (

@@ -15,8 +15,8 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/internal/querylint"
+	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/querylint"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/cmd/dona/internal/sharedenv"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/sharedenv"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/cmd/dona/internal/sharedenv"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/sharedenv"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

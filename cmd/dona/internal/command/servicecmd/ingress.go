@@ -8,10 +8,10 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/cmd/dona/internal/setup"
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/setup"
+	"github.com/dodona-project/dodona/internal/routing/ingressrule"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/dona/ingress"
 )
 
 func ingressCommand(a *cliapp.App) *cobra.Command {
@@ -25,10 +25,10 @@ func ingressCommand(a *cliapp.App) *cobra.Command {
 func parseRoute(text string) (host, prefix string, err error) {
 	host, rest, found := strings.Cut(text, "/")
 	prefix = "/" + rest
-	if err := ingress.CheckHost(host); err != nil {
+	if err := ingressrule.CheckHost(host); err != nil {
 		return "", "", cliapp.Usagef("invalid host %s in HOST/PATH: %v", limits.Quote(host), err)
 	}
-	if err := ingress.CheckPrefix(prefix); found && err != nil {
+	if err := ingressrule.CheckPrefix(prefix); found && err != nil {
 		return "", "", cliapp.Usagef("invalid path %s in HOST/PATH: %v", limits.Quote(prefix), err)
 	}
 	return host, prefix, nil

@@ -10,8 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/internal/upstreamtimeout"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -102,8 +101,8 @@ func (f *policyFlags) request(a *cliapp.App, service string, flags *pflag.FlagSe
 		AuditPerBatch: ifSet("audit-per-batch", &f.perBatch), LastResort: ifSet("last-resort", &f.lastResort), HoldNewVariants: ifSet("hold-new-variants", &f.hold),
 		CrossBoundary: ifSet("cross-boundary", &f.crossBoundary),
 	}
-	if d := f.upstreamTimeout; d < 0 || d > upstreamtimeout.Max || d%time.Millisecond != 0 {
-		return nil, cliapp.Usagef("--upstream-timeout must be between 0 and %s, in whole milliseconds, got %s", upstreamtimeout.Max, d)
+	if d := f.upstreamTimeout; d < 0 || d > limits.MaxUpstreamTimeout || d%time.Millisecond != 0 {
+		return nil, cliapp.Usagef("--upstream-timeout must be between 0 and %s, in whole milliseconds, got %s", limits.MaxUpstreamTimeout, d)
 	} else if flags.Changed("upstream-timeout") {
 		request.UpstreamTimeoutMs = new(uint32(d.Milliseconds()))
 	}

@@ -5,9 +5,9 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/cmd/dona/internal/setup"
-	"github.com/dodona-project/dodona/cmd/dona/internal/sharedenv"
-	"github.com/dodona-project/dodona/cmd/dona/internal/ship"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/setup"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/sharedenv"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/ship"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

@@ -16,9 +16,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/cmd/dona/internal/setup"
-	"github.com/dodona-project/dodona/cmd/dona/internal/sitefile"
-	"github.com/dodona-project/dodona/internal/explore"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/setup"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/sitefile"
+	"github.com/dodona-project/dodona/internal/spec/explore"
 )
 
 const maxInvitation = 1 << 20

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/cmd/dona/internal/ship"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/ship"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

@@ -14,8 +14,8 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/cmd/dona/internal/ship"
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/ship"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // An execution is one run of dona exec.

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/cmd/dona/internal/ship"
-	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/ship"
+	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/cmd/dona/internal/ship"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/ship"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

@@ -16,7 +16,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/cmd/dona/internal/ship"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/ship"
 )
 
 // errorKind is the code of a failed step in JSON.

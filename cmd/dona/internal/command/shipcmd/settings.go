@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dodona-project/dodona/cmd/dona/internal/envflags"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/envflags"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

@@ -16,9 +16,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/cmd/dona/internal/envflags"
-	"github.com/dodona-project/dodona/cmd/dona/internal/ship"
-	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/envflags"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/ship"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/cmd/dona/internal/ship"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/ship"
 )
 
 // These mistakes are found before the command looks at the machine.

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/cmd/dona/internal/setup"
-	"github.com/dodona-project/dodona/cmd/dona/internal/ship"
-	"github.com/dodona-project/dodona/internal/backoff"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/setup"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/ship"
+	"github.com/dodona-project/dodona/internal/process/backoff"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/cmd/dona/internal/ship"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/ship"
 )
 
 const always = time.Hour

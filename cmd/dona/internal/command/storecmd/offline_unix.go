@@ -16,7 +16,7 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/cmd/dona/internal/server/poolserve"
+	"github.com/dodona-project/dodona/cmd/dona/internal/poolserve"
 	"github.com/dodona-project/dodona/cmd/internal/restore"
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/fsck"

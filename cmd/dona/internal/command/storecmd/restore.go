@@ -11,7 +11,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp/archivereport"
 	"github.com/dodona-project/dodona/cmd/internal/restore"
-	"github.com/dodona-project/dodona/internal/restoremark"
+	"github.com/dodona-project/dodona/host/store/datadir"
 )
 
 func restoreCommand(a *cliapp.App) *cobra.Command {
@@ -55,7 +55,7 @@ segments and cluster plugins to the data directory and changes nothing else.`,
 			}
 			dir := got.DataDir
 			if redisRestored {
-				if err := restoremark.Set(dir); err != nil {
+				if err := datadir.MarkRestored(dir); err != nil {
 					return cliapp.Failf("STORE", "restore: %v", err)
 				}
 			}

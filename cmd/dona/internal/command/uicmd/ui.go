@@ -15,9 +15,9 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/cmd/dona/internal/server/ui"
+	"github.com/dodona-project/dodona/cmd/dona/internal/ui"
+	hostui "github.com/dodona-project/dodona/host/ui"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	"github.com/dodona-project/dodona/sdk/shared/console"
 )
 
 // Command returns dona ui.
@@ -58,7 +58,7 @@ func serveUI(a *cliapp.App, c *cliapp.Conn, port uint) error {
 	}
 	defer listener.Close()
 	// Browsers do not send the fragment in requests.
-	link := fmt.Sprintf("http://%s%s#key=%s", listener.Addr(), console.Path, key)
+	link := fmt.Sprintf("http://%s%s#key=%s", listener.Addr(), hostui.Path, key)
 	object := map[string]string{"url": link, "actor": caller.GetActor()}
 	if err := a.PrintResult(object, "Console for "+render.Clean(caller.GetActor())+" (press Ctrl-C to stop):", link); err != nil {
 		return err

@@ -1,0 +1,277 @@
+package proxy
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"net"
+	"net/http"
+	"runtime"
+	"strconv"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/dodona-project/dodona/internal/routing/ingressrule"
+	"github.com/dodona-project/dodona/sdk/dona"
+)
+
+// statusClientClosed is logged, as by nginx, when the client left before a response.
+const statusClientClosed = 499
+
+// handle has a small frame, so that the stack of a new goroutine does not grow before reserveStack.
+func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
+	if r.ProtoMajor == 2 && r.ContentLength == 0 {
+		reserveStack()
+	}
+	s.serveRequest(w, r)
+}
+
+func (s *Server) serveRequest(rw http.ResponseWriter, r *http.Request) {
+	if s.membership != nil && s.membership.answerOwnScrape(rw, r) {
+		return
+	}
+	var w *response
+	if own, ok := rw.(*http1Response); ok && r.ContentLength == 0 { // an upload can outlive its request
+		w = &own.record
+	} else {
+		w = new(response)
+	}
+	*w = response{ResponseWriter: rw, server: s, request: r, start: time.Now(), grpc: ingressrule.IsGRPC(r)}
+	defer w.finish()
+	if s.membership != nil {
+		w.fromMonitor = s.membership.noteRequest(r)
+	} else {
+		w.fromMonitor = isShipCheck(r)
+	}
+	// A gRPC stream may be quiet for long and has no meaningful total size.
+	if r.ContentLength != 0 && !w.grpc {
+		w.upload = &upload{body: r.Body, control: http.NewResponseController(rw), timeout: s.config.ClientTimeout}
+		r = r.WithContext(r.Context()) // a copy: net/http inspects the original body
+		r.Body = w.upload
+	}
+	if w.overloaded() {
+		w.Header().Set("Retry-After", "1")
+		w.reject(http.StatusServiceUnavailable, "overloaded", "too many requests in progress\n")
+		return
+	}
+	router := s.ingressFor(r.Host)
+	if router == nil {
+		w.rejectRemovedSite()
+		return
+	}
+	if w.upload != nil {
+		if limit := s.config.MaxBodyBytes; limit > 0 && r.ContentLength > limit {
+			w.rejectTooLarge()
+			return
+		} else if limit > 0 {
+			r.Body = http.MaxBytesReader(nil, r.Body, limit)
+		}
+		if s.buffers.limit > 0 {
+			reserved, ok := s.buffers.fill(w, r)
+			defer s.buffers.release(reserved)
+			if !ok {
+				return
+			}
+		}
+	}
+	if r.ProtoMajor == 2 && r.ContentLength == 0 && !w.grpc {
+		stream := newHTTP2Stream(r)
+		defer context.AfterFunc(r.Context(), stream.ctx.abort)()
+		r = &stream.request
+	}
+	router.Forward(w, r, &w.result)
+	if w.compressor != nil && w.compressor.end() != nil {
+		panic(http.ErrAbortHandler)
+	}
+	w.complete = true
+}
+
+// http2Stream is a request whose context lets the ingress reuse its state.
+type http2Stream struct {
+	request http.Request
+	ctx     connContext
+}
+
+// newHTTP2Stream is not inlined, which would put a Request on the stack of every connection.
+//
+//go:noinline
+func newHTTP2Stream(r *http.Request) *http2Stream {
+	stream := &http2Stream{ctx: connContext{Context: r.Context(), cancel: func() {}}}
+	stream.request = *r.WithContext(&stream.ctx)
+	return stream
+}
+
+// reserveStack grows the new goroutine of an HTTP/2 stream once, while it has few frames to copy.
+//
+//go:noinline
+func reserveStack() {
+	var space [5 << 10]byte
+	runtime.KeepAlive(&space)
+}
+
+// response is the ResponseWriter of one request. It records what was sent.
+type response struct {
+	http.ResponseWriter
+	server  *Server
+	request *http.Request
+	upload  *upload // nil without a request body, and for gRPC
+	grpc    bool
+	start   time.Time
+
+	fromMonitor bool  // a scrape or a probe of a joined listener, or the last request of dona ship
+	headerBytes int64 // counted in Server.headerBytes
+
+	compressor *compressor // nil if the body is forwarded unchanged
+
+	result   dona.IngressResult
+	status   int
+	bytes    int64
+	limited  bool // the HTTP/2 stream has a write deadline
+	complete bool // the handler was not aborted
+}
+
+func (w *response) rejectTooLarge() {
+	w.reject(http.StatusRequestEntityTooLarge, "body_too_large", "request body too large\n")
+}
+
+func (w *response) WriteHeader(status int) {
+	if status >= http.StatusOK {
+		w.status = status
+		h := w.Header()
+		if _, set := h["Content-Type"]; !set {
+			h["Content-Type"] = nil // prevents content sniffing
+		}
+		// On a connection that it will reuse, net/http discards the rest of the request
+		// body before it responds, which would corrupt a bidirectional stream.
+		// For HTTP/2, it turns the header into GOAWAY.
+		if w.server.stopping.Load() || w.server.membership.withdrawn() || w.request.ProtoMajor == 1 && (w.uploading() || w.ambiguous()) {
+			h.Set("Connection", "close")
+		}
+		if w.server.config.Compress && !w.grpc {
+			w.compressor = newCompressor(w)
+		}
+		if w.compressor != nil {
+			w.compressor.begin()
+			return
+		}
+	}
+	w.ResponseWriter.WriteHeader(status)
+}
+
+// ambiguous reports whether the request may have had both Content-Length and
+// Transfer-Encoding, after which RFC 9112 requires closing. net/http hides the former.
+func (w *response) ambiguous() bool {
+	_, strict := w.ResponseWriter.(*http1Response)
+	return !strict && w.request.ContentLength < 0
+}
+
+func (w *response) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+func (w *response) uploading() bool { return w.upload != nil && !w.upload.complete.Load() }
+
+func (w *response) Write(p []byte) (int, error) {
+	if w.compressor != nil {
+		return w.compressor.Write(p)
+	}
+	return w.send(p)
+}
+
+// send writes to the client.
+func (w *response) send(p []byte) (int, error) {
+	w.limitWrite(true)
+	n, err := w.ResponseWriter.Write(p)
+	if w.bytes += int64(n); w.limited && !w.sentAll() { // otherwise finish would set it again
+		w.limitWrite(false)
+	}
+	return n, err
+}
+
+// sentAll reports whether the body has reached its declared length.
+func (w *response) sentAll() bool {
+	declared := w.Header()["Content-Length"]
+	return len(declared) > 0 && declared[0] == string(strconv.AppendInt(make([]byte, 0, 20), w.bytes, 10))
+}
+
+func (w *response) FlushError() error {
+	if w.compressor != nil {
+		w.compressor.stopCollecting()
+	}
+	w.limitWrite(true)
+	defer w.limitWrite(false)
+	return http.NewResponseController(w.ResponseWriter).Flush()
+}
+
+// limitWrite sets or clears the write deadline of an HTTP/2 stream, which flow
+// control can block even though its connection is writable.
+func (w *response) limitWrite(on bool) {
+	if w.request.ProtoMajor != 2 || on == w.limited {
+		return
+	}
+	var deadline time.Time
+	if w.limited = on; on {
+		deadline = time.Now().Add(w.server.config.ClientTimeout)
+	}
+	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(deadline)
+}
+
+func (w *response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	conn, buffered, err := http.NewResponseController(w.ResponseWriter).Hijack()
+	if err == nil {
+		w.status = http.StatusSwitchingProtocols
+	}
+	return conn, buffered, err
+}
+
+// grpcStatus returns the name of the gRPC status, or "" for plain HTTP.
+func (w *response) grpcStatus() string {
+	if !w.grpc {
+		return ""
+	}
+	h := w.Header()
+	code, err := strconv.ParseUint(cmp.Or(h.Get("Grpc-Status"), h.Get(http.TrailerPrefix+"Grpc-Status")), 10, 32)
+	if err != nil || codes.Code(code) > codes.Unauthenticated {
+		return codes.Unknown.String()
+	}
+	return codes.Code(code).String()
+}
+
+// finish also runs when the ingress aborts the handler.
+func (w *response) finish() {
+	s, result := w.server, &w.result
+	defer s.inFlight.Add(-1)
+	if w.compressor != nil {
+		w.compressor.release()
+	}
+	if w.headerBytes > 0 {
+		s.headerBytes.Add(-w.headerBytes)
+	}
+	if !w.complete && result.Reason == "" {
+		result.Reason = "client_closed" // a write failed
+	}
+	if result.Reason == "client_closed" && (w.status == 0 || w.grpc && w.Header().Get("Grpc-Status") != "") {
+		w.status = statusClientClosed
+	}
+	elapsed := time.Since(w.start)
+	s.metrics.observe(w, elapsed)
+	if s.accessLog != nil {
+		s.logAccess(w, elapsed)
+	}
+	switch result.Reason {
+	case "overloaded":
+		s.warn("request rejected; raise --max-requests or --max-connections")
+	case "upstream_timeout":
+		s.warn("request failed", "service", result.Service, "endpoint", result.Endpoint.Address, "reason", result.Reason, "error", result.Err,
+			"advice", "for long polls or slow pages, raise --upstream-timeout in dona policy set or dona proxy")
+	case "no_endpoint", "upstream_error":
+		s.warn("request failed", "service", result.Service, "endpoint", result.Endpoint.Address, "reason", result.Reason, "error", result.Err)
+	}
+	w.limitWrite(true) // for the data that is still buffered
+	if w.upload != nil {
+		w.upload.detach()
+		sent := w.sentAll()
+		if (w.request.ProtoMajor == 1 || sent) && w.uploading() && w.status != http.StatusSwitchingProtocols && (w.complete || w.status != statusClientClosed) {
+			w.upload.discard(sent)
+		}
+	}
+}

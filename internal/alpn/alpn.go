@@ -1,7 +1,0 @@
-// Package alpn has the hints that a client gives a host in its TLS ClientHello, as additional
-// protocol names. A host never negotiates them.
-package alpn
-
-// Rollout marks the connection of a client that calls a service whose canary is under analysis.
-// A host admits such connections without a wait behind the others. The hint grants no rights.
-const Rollout = "dona-rollout"

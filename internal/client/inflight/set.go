@@ -1,0 +1,191 @@
+package inflight
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/decide"
+)
+
+const (
+	openAfter  = time.Second            // age at which a call is reported as open
+	sweepEvery = 100 * time.Millisecond // resolution of timeouts and grace periods
+)
+
+// Package dona sets these so that adapters in other packages can track calls
+// without an exported API.
+var (
+	// SetOf returns the Set of a *dona.Service.
+	SetOf func(service any) *Set
+	// Report ends a *dona.Pick with a Result.
+	Report func(pick any, r Result)
+	// LastResorts returns the usable endpoints that a *dona.Service does not list.
+	LastResorts func(service any) []LastResort
+)
+
+// LastResort is an endpoint that a pick may return although it is not listed.
+type LastResort struct {
+	Endpoint decide.Endpoint
+	Refused  func() // call it when the endpoint refuses a connection
+}
+
+// Refused reports whether a connection error means that nothing listens at the address.
+// It uses the text, because the error number differs by platform and gRPC can drop it.
+func Refused(err error) bool {
+	return err != nil && (strings.Contains(err.Error(), "connection refused") || strings.Contains(err.Error(), "actively refused"))
+}
+
+// Set holds the calls in flight to one service. A single timer, which runs only
+// while there are calls, enforces their timeouts and reports the open ones.
+type Set struct {
+	Service string
+	Grace   time.Duration // before streams on a withdrawn variant are closed; 0 = never
+	Publish func(service string, open []*donav1.OpenCalls)
+	Routes  Routes
+
+	// Unroutable reports a request that failed in the caller, before it reached an endpoint.
+	Unroutable func(service string)
+
+	Protocols Protocols
+	Returns   Returns
+
+	mu        sync.Mutex
+	head      *Call
+	armed     bool
+	published bool
+	draining  map[string]bool
+	withdrawn func(variant string) bool
+	previewed string // the canary of the running rollout
+
+	rules atomic.Pointer[Rules]
+
+	// Denied closes all streams, because the caller has lost its access to the service.
+	Denied atomic.Bool
+	// Starting means that an attempt to get the first snapshot has failed, but the disk cache may still apply.
+	Starting atomic.Bool
+	// Restricted means that a residency policy or a boundary applies to every call.
+	Restricted atomic.Bool
+}
+
+// Begin starts tracking a call, which is waiting for its endpoint.
+func (s *Set) Begin(c *Call) {
+	c.set, c.blocked, c.began = s, true, now()
+	c.changed = c.began
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c.draining = s.draining[c.Endpoint]
+	if c.next = s.head; c.next != nil {
+		c.next.prev = c
+	}
+	s.head = c
+	if !s.armed {
+		s.armed = true
+		time.AfterFunc(sweepEvery, s.sweep)
+	}
+}
+
+func (s *Set) remove(c *Call) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if c.prev != nil {
+		c.prev.next = c.next
+	} else {
+		s.head = c.next
+	}
+	if c.next != nil {
+		c.next.prev = c.prev
+	}
+	c.prev, c.next = nil, nil
+}
+
+// Update applies a new snapshot: its draining endpoint IDs, its withdrawn variants and the variant
+// that previews select.
+func (s *Set) Update(draining map[string]bool, withdrawn func(variant string) bool, previewed string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.draining, s.withdrawn = draining, withdrawn
+	s.previewed = previewed
+	for c := s.head; c != nil && len(draining) > 0; c = c.next {
+		if draining[c.Endpoint] {
+			c.mu.Lock()
+			c.draining = true
+			c.mu.Unlock()
+		}
+	}
+}
+
+// AbortAll interrupts every call that can be interrupted. It returns how many of those have not ended yet.
+func (s *Set) AbortAll() (aborted int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c := s.head; c != nil; c = c.next {
+		c.mu.Lock()
+		if c.abortable() {
+			c.aborted = ErrClientClosed
+			c.Aborter.Abort(c.aborted)
+		}
+		if !c.ended && c.aborted != nil {
+			aborted++
+		}
+		c.mu.Unlock()
+	}
+	return aborted
+}
+
+func (s *Set) sweep() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	t := now()
+	open := openCalls{}
+	for c := s.head; c != nil; c = c.next {
+		c.mu.Lock()
+		if c.abortable() {
+			if c.aborted = s.overdue(c, t); c.aborted != nil {
+				c.Aborter.Abort(c.aborted)
+			}
+		}
+		s.addOpen(open, c, t)
+		c.mu.Unlock()
+	}
+	if len(open) > 0 || s.published {
+		s.Publish(s.Service, slices.Collect(maps.Values(open)))
+	}
+	s.published = len(open) > 0
+	if s.armed = s.head != nil; s.armed {
+		time.AfterFunc(sweepEvery, s.sweep)
+	}
+}
+
+// overdue returns the reason to abort a call, or nil.
+func (s *Set) overdue(c *Call, t time.Duration) error {
+	isLongUnknown := c.UnknownMethod && t-c.began >= openAfter
+	mayBeStream := c.StreamMethod || c.stream(t) || isLongUnknown
+	switch {
+	case mayBeStream && s.leavesBoundary(c):
+		return ErrOutsideBoundary
+	case mayBeStream && s.Denied.Load():
+		return ErrDenied
+	}
+	exempt := s.Grace <= 0 || c.Preview && c.Variant == s.previewed
+	switch {
+	case exempt || s.withdrawn == nil || !s.withdrawn(c.Variant):
+		c.withdrawn = time.Time{}
+	case c.withdrawn.IsZero():
+		c.withdrawn = time.Now()
+	case time.Since(c.withdrawn) >= s.Grace && mayBeStream:
+		return ErrWithdrawn
+	}
+	switch {
+	case c.Timeout <= 0, c.established, t-c.changed < c.Timeout:
+	case c.waiting():
+		return ErrTimeout
+	case c.uploading && !c.Duplex && !c.NoUploadTimeout:
+		return ErrUploadStalled
+	}
+	return nil
+}

@@ -1,0 +1,97 @@
+package mtls
+
+import (
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/spec/name"
+)
+
+// ServerConfig is dona.ServerConfig, which documents the fields.
+type ServerConfig struct {
+	AllowPlaintext bool
+	HealthPaths    []string
+	UnitFrom       []string
+}
+
+// Check validates the configuration.
+func (c ServerConfig) Check() error {
+	for _, path := range c.HealthPaths {
+		if !strings.HasPrefix(path, "/") || strings.Contains(path, "?") {
+			return fmt.Errorf("ServerConfig.HealthPaths must list paths without a query, such as /healthz, got %.80q", path)
+		}
+	}
+	for _, caller := range c.UnitFrom {
+		if err := name.Service(caller); err != nil && caller != everyone {
+			return fmt.Errorf("a service in ServerConfig.UnitFrom %w", err)
+		}
+	}
+	return nil
+}
+
+// A Server authorizes the calls of one HTTP or gRPC server.
+type Server struct {
+	ServerConfig
+	Gate *Gate
+}
+
+// An Origin is the other end of a call's connection.
+type Origin struct {
+	Address net.Addr
+	Peer    *Peer // nil without a client certificate
+	Conn    *Conn // required only if Peer is nil
+}
+
+// A Call is what a server knows about a request before its handler runs.
+type Call struct {
+	Origin
+	IsHealthCheck bool
+	UnitHeader    []string
+}
+
+// An Admission is what a handler may rely on. Both fields are empty for an anonymous caller.
+type Admission struct {
+	Caller string
+	Unit   string
+}
+
+// Admit authorizes a call. The caller may read the error.
+func (s *Server) Admit(call Call) (Admission, error) {
+	servesNobody := !s.AllowPlaintext && !s.Gate.HasList()
+	if call.IsHealthCheck && servesNobody {
+		// Otherwise it would be registered, and then fail every call. The cause names the hosts, so it is not for anyone.
+		return Admission{}, fmt.Errorf("%s %w", s.Gate.Service, ErrNoList)
+	}
+	var err error
+	if call.Peer == nil {
+		err = s.admitAnonymous(call)
+	} else if err = s.Gate.authorize(call.Peer); err == nil {
+		return s.admission(call), nil
+	}
+	if err == nil || call.IsHealthCheck {
+		return Admission{}, nil
+	}
+	s.Gate.warnings.warn("rejected a call", "address", hostOf(call.Address), "reason", err.Error())
+	return Admission{}, err
+}
+
+func (s *Server) admitAnonymous(call Call) error {
+	if !s.AllowPlaintext {
+		return fmt.Errorf("%s requires mTLS with a workload identity; see dona.WithMTLS or dona proxy --upstream-spiffe", s.Gate.Service)
+	}
+	if !call.IsHealthCheck && call.Conn != nil {
+		call.Conn.noteAnonymous()
+	}
+	return nil
+}
+
+func (s *Server) admission(call Call) Admission {
+	admission := Admission{Caller: call.Peer.service}
+	if slices.Contains(s.UnitFrom, everyone) || slices.Contains(s.UnitFrom, admission.Caller) {
+		admission.Unit = protocol.DecodeUnit(call.UnitHeader)
+	}
+	return admission
+}

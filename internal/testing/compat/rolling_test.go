@@ -1,0 +1,184 @@
+//go:build compat
+
+package compat
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/dodona-project/dodona/internal/protocol/residency"
+	"github.com/dodona-project/dodona/internal/testing/systest"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// TestRollingUpgrade upgrades two hosts on Redis and their proxies during a rollout, goes back, and
+// upgrades again. No call may fail or leave its boundary. Once the hosts have raised the format, the
+// previous release refuses the store.
+func TestRollingUpgrade(t *testing.T) {
+	t.Parallel()
+	g := newGuide(t, current, released)
+	g.sh(releasedPair)
+	c := &cluster{guide: g, pay: newRegional(g.deployment)}
+	c.pay.setRegions()
+	c.pay.serve(released, "v1")
+	c.awaitEndpoints("pay", 2) // the first variant to register becomes stable
+	c.pay.serve(released, "v2")
+	c.awaitEndpoints("pay", 4)
+	c.retry("rollout start pay --stable v1 --canary v2 --steps 20,30,40,50,60,100 --step 1h")
+	c.proxies = []*traffic{c.send(proxyOf(released), inside, "inside-cache"), c.send(proxyOf(released), outside, "outside-cache")}
+	sdk := c.send([]string{released.program("caller")}, inside, "sdk-cache")
+	c.expectStep(20)
+
+	t.Log("one host of each version")
+	g.install(current)
+	g.sh(`kill $a; wait $a; dona-host --config a/dona.yaml & a=$!
+until curl -fs --cacert bundle.pem https://127.0.0.1:7602/readyz; do sleep 1; done`)
+	c.promote("127.0.0.1:7600", 30)
+	c.promote("127.0.0.1:7610", 40)
+
+	t.Log("upgrade")
+	g.follow("Hosts on Redis")
+	c.replaceProxies(current)
+	c.promote("127.0.0.1:7600", 50)
+
+	t.Log("go back")
+	c.replaceProxies(released)
+	g.install(released)
+	g.follow("Hosts on Redis")
+	g.dona("store check")
+	c.promote("127.0.0.1:7610", 60)
+
+	t.Log("upgrade again, and raise the format")
+	g.install(current)
+	g.follow("Hosts on Redis")
+	c.replaceProxies(current)
+	c.expectStep(60)
+	c.skipADay()
+	g.dona("rollout promote pay --all")
+	c.awaitPromotion()
+	g.sh("kill $b; wait $b")
+	g.expectFormatRefused("--config", g.Path("b/dona.yaml"))
+	g.dona("store check")
+
+	for _, sender := range append(c.proxies, sdk) {
+		sender.stop()
+	}
+	c.expectNoCrossing()
+}
+
+// cluster is the guide's two hosts, with traffic to the service pay.
+type cluster struct {
+	*guide
+	pay     *regional
+	proxies []*traffic
+}
+
+// traffic calls pay through one caller at a time, as a load balancer in front of it would.
+type traffic struct {
+	stop func()
+
+	mu     sync.Mutex // held during a call
+	caller *caller
+}
+
+// send starts a caller, and calls through it until stop. A failed call fails the test.
+func (c *cluster) send(command []string, region, cache string) *traffic {
+	ctx, cancel := context.WithCancel(c.t.Context())
+	var sender sync.WaitGroup
+	s := &traffic{caller: c.pay.startCaller(command, region, cache)}
+	s.stop = func() {
+		cancel()
+		sender.Wait()
+	}
+	c.t.Cleanup(s.stop)
+	sender.Go(func() {
+		for ctx.Err() == nil {
+			s.mu.Lock()
+			err := s.caller.call()
+			s.mu.Unlock()
+			if err != nil {
+				c.t.Errorf("a call failed at %s: %v", time.Now().Format(time.StampMilli), err)
+				return
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+	})
+	return s
+}
+
+// replaceProxies starts each proxy's successor on its cache, moves the traffic, and stops it.
+func (c *cluster) replaceProxies(v version) {
+	for _, s := range c.proxies {
+		old := s.caller
+		next := c.pay.startCaller(proxyOf(v), old.region, old.cache)
+		s.mu.Lock()
+		s.caller = next
+		s.mu.Unlock()
+		old.Stop(patience)
+	}
+}
+
+func (c *cluster) promote(host string, percent uint32) {
+	c.t.Helper()
+	c.dona("rollout promote pay --host", c.local(host))
+	c.expectStep(percent)
+}
+
+// expectStep waits until every caller has the step, and both variants have received calls from the boundary.
+func (c *cluster) expectStep(percent uint32) {
+	c.t.Helper()
+	c.awaitCallers(func(r *donav1.RolloutStatus) bool { return r.GetStepPercent() == percent && r.GetEndedUnix() == 0 })
+	before := c.pay.counts()
+	systest.UntilWithin(c.t, patience, "calls to both variants", func() bool {
+		return slices.Equal(c.pay.reachedSince(before, inside), []string{"v1-" + inside, "v2-" + inside})
+	})
+}
+
+func (c *cluster) awaitPromotion() {
+	c.t.Helper()
+	c.awaitCallers(func(r *donav1.RolloutStatus) bool { return r.GetState() == donav1.RolloutStatus_STATE_PROMOTED })
+	c.pay.expectRound(c.proxies[0].caller, "v2-"+inside)
+}
+
+// awaitCallers waits for a state of the rollout, which both proxies and the SDK must have applied.
+func (c *cluster) awaitCallers(reached func(*donav1.RolloutStatus) bool) {
+	c.t.Helper()
+	systest.Within(c.t, patience, func() error {
+		var applied uint32
+		for host := range strings.SplitSeq(c.address, ",") { // each counts its own callers
+			status := query(c.deployment, &donav1.StatusReply{}, "status pay --host "+host)
+			if !reached(status.GetRollout()) {
+				return fmt.Errorf("the rollout at %s is %v", host, status.GetRollout())
+			}
+			applied += status.GetWatchers().GetOnCurrentVersion()
+		}
+		if want := len(c.proxies) + 1; int(applied) != want {
+			return fmt.Errorf("%d of %d callers have the newest snapshot", applied, want)
+		}
+		return nil
+	})
+}
+
+// expectNoCrossing checks the servers' own counts, and then the audit log.
+func (c *cluster) expectNoCrossing() {
+	t := c.t
+	counts := c.pay.counts()
+	t.Logf("calls by region and endpoint: %v", counts)
+	for h := range counts {
+		if h.from == inside && !strings.HasSuffix(h.endpoint, inside) {
+			t.Errorf("%d calls left the boundary for %s", counts[h], h.endpoint)
+		}
+	}
+	if counts[hop{outside, "v1-" + outside}] == 0 {
+		t.Error("the endpoints outside the boundary have served nobody, so their counts prove nothing")
+	}
+	c.dona("attest fetch --all --out chains")
+	if page := c.verifyBoundary("chains", "a/data/attestation.pem"); page.Totals.Recorded == 0 || page.hasGap(residency.OlderHost) {
+		t.Errorf("want calls, and no gap for a host that ignores regions, got %+v", page)
+	}
+}

@@ -1,0 +1,60 @@
+//go:build linux
+
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/dodona-project/dodona/internal/testing/systest"
+)
+
+// consoleSandbox returns a sandbox for browser tests, which start their own host and share one Chromium.
+func consoleSandbox(t *testing.T) *sandbox {
+	s := newSandbox(t, "chromium", "node", "npm")
+	web := s.checkout("host/console")
+	if _, err := os.Stat(filepath.Join(web, "node_modules/playwright-core")); err != nil {
+		t.Skip("missing tool: playwright-core")
+	}
+	s.setenv("TEST_WEB="+web, "TEST_PROXY="+s.Address())
+	return s
+}
+
+func TestConsole(t *testing.T) {
+	s := consoleSandbox(t)
+	plugin := systest.Build(t, "internal/testing/e2e/cli/testdata/markup")
+	s.setenv("TEST_PLUGIN="+plugin, "TEST_OFREP="+s.nodePackages("flags"))
+	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/console.test.js"`))
+}
+
+// TestConsoleResidency compares the console's verdict and picture with those of the report that it downloads.
+func TestConsoleResidency(t *testing.T) {
+	s := consoleSandbox(t)
+	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/residency.test.js"`))
+}
+
+// TestConsoleSummary chooses the actions of a release's summary, and checks their effect and audit entries.
+func TestConsoleSummary(t *testing.T) {
+	s := consoleSandbox(t)
+	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/summary.test.js"`))
+}
+
+// TestConsoleServices checks the order of services and panels, and the colours of versions.
+func TestConsoleServices(t *testing.T) {
+	s := consoleSandbox(t)
+	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/services.test.js"`))
+}
+
+// TestConsoleEgress reads a pool's traffic, bans and members while real requests pass through its gateways.
+func TestConsoleEgress(t *testing.T) {
+	s := consoleSandbox(t)
+	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/egress.test.js"`))
+}
+
+// TestConsoleEvidence reads a plugin's evidence, and accepts its difference.
+func TestConsoleEvidence(t *testing.T) {
+	s := consoleSandbox(t)
+	s.setenv("TEST_PLUGIN=" + systest.Build(t, "internal/testing/e2e/cli/testdata/journey"))
+	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/evidence.test.js"`))
+}

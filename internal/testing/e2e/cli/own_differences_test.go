@@ -1,0 +1,162 @@
+//go:build linux
+
+package cli
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/dodona-project/dodona/internal/testing/systest"
+)
+
+// A journeySite runs the versions v1 to v3, which tell the plugin journey which of its tests fail.
+type journeySite struct {
+	*sandbox
+	failures sync.Map // by variant
+}
+
+func newJourneySite(s *sandbox) *journeySite {
+	site := &journeySite{sandbox: s}
+	plugin := systest.Build(s.T, "internal/testing/e2e/cli/testdata/journey")
+	s.sh("dona-host init cluster")
+	s.setenv("DONA_IDENTITY=cluster/admin/operator", "DONA_PLUGIN_DIR=cluster/plugins")
+	s.sh("dona plugin install --lock %s", plugin)
+	s.sh("echo 'plugins: {analysis: {journey: {env: {PASSWORD: correct-horse}}}}' >>cluster/dona.yaml")
+	s.startHost("--config cluster/dona.yaml")
+	s.enroll("web")
+	for _, variant := range []string{"v1", "v2", "v3"} {
+		site.fail(variant)
+		s.register(variant, systest.Serve(s, func(w http.ResponseWriter, _ *http.Request) {
+			page, _ := site.failures.Load(variant)
+			_, _ = fmt.Fprint(w, page) // the client may have left
+		}))
+		if variant == "v1" {
+			s.sh("dona policy set web --hold-new-variants")
+		}
+	}
+	return site
+}
+
+func (s *journeySite) fail(variant string, tests ...string) {
+	s.failures.Store(variant, strings.Join(tests, "\n"))
+}
+
+func (s *journeySite) release(variant, checks string) {
+	s.Write("web.yaml", fmt.Sprintf("service: web\nvariant: %s\nrollout: {steps: [50, 100], step: 1s, no_traffic: true, analysis: [%s]}\n", variant, checks))
+	s.sh("dona apply -f web.yaml --retry")
+}
+
+func (s *journeySite) expectRollback(differences ...string) {
+	s.Helper()
+	s.mustPrint(1, "ended ROLLED_BACK", "dona rollout watch web")
+	if got := s.status().GetRollout().GetDifferences(); !slices.Equal(got, differences) {
+		s.Fatalf("the differences are %q, want %q", got, differences)
+	}
+}
+
+// acceptAsOffered runs the command of the summary's offer to accept in a shell.
+func (s *journeySite) acceptAsOffered() string {
+	s.Helper()
+	var command string
+	systest.Until(s, "an offer to accept", func() bool {
+		for _, action := range s.status().GetRollout().GetSummary().GetActions() {
+			if strings.HasPrefix(action.GetCommand(), "dona rollout accept") {
+				command = action.GetCommand()
+			}
+		}
+		return command != ""
+	})
+	return s.sh("%s", command)
+}
+
+func TestAPluginsDifferenceIsAcceptedForOneVersion(t *testing.T) {
+	const odd = "it's $(touch ran), `touch ran`"
+	for phase, setting := range map[string]string{"before traffic": ", when: before-traffic", "each step": ", when: each-step", "continuous": ""} {
+		t.Run(phase, func(t *testing.T) {
+			s := newJourneySite(newSandbox(t))
+			check := "{name: admin, provider: journey" + setting + "}"
+			s.fail("v2", odd)
+			s.release("v2", check)
+			s.expectRollback("check:admin:it's $(touch ran)%2C `touch ran`")
+			s.mustPrint(0, `because it failed the check \"admin\"`, "dona rollout report web --json")
+			s.acceptAsOffered()
+			s.sh("test ! -e ran")
+
+			s.fail("v2", odd, "slow", "migration")
+			s.release("v2", check)
+			s.expectRollback("check:admin:migration", "check:admin:slow")
+			s.mustPrint(0, "the quarantine is lifted", "dona rollout accept web")
+			s.release("v2", check)
+			s.sh("dona rollout watch web")
+			s.mustPrint(0, "accepted check:admin:", "dona rollout report web")
+
+			s.fail("v3", "slow")
+			s.release("v3", check)
+			s.expectRollback("check:admin:slow")
+		})
+	}
+}
+
+func TestAcceptingHidesNoOtherFailure(t *testing.T) {
+	s := newJourneySite(newSandbox(t))
+	const check = "{name: admin, provider: journey, when: before-traffic}"
+	s.sh("dona rollout accept web --variant v2 --difference check:admin:login --difference check:other:logout")
+	for _, c := range []struct {
+		other string
+		found []string
+	}{
+		{"logout", []string{"check:admin:logout"}},
+		{"check:other:logout", []string{"check:admin:check:other:logout"}},
+		{"cors:GET /api/items", []string{"cors:GET /api/items"}},
+		{"failure:/**", []string{"check:admin:failure:/**"}},
+		{"type correct-horse", nil},
+		{strings.Repeat("login\n", 15) + "the 17th", nil},
+	} {
+		s.fail("v2", "login", c.other)
+		s.release("v2", check)
+		s.expectRollback(c.found...)
+		s.sh("dona rollout lift web v2")
+	}
+
+	s.fail("v2", "login")
+	s.fail("v3", "login")
+	s.release("v2", check+", {name: never, provider: journey, query: pass, initial_delay: 1h}")
+	s.untilPrinted("PROGRESSING", "dona rollout status web")
+	s.mustPrint(1, "names no check", "dona rollout accept web --difference check:admni:login 2>&1")
+	s.sh("dona rollout start web --stable v1 --canary v3 --supersede --no-traffic --provider admin=journey")
+	s.expectRollback("check:admin:login")
+}
+
+func TestAPluginsDifferenceIsAcceptedAfterThePromotion(t *testing.T) {
+	s := newJourneySite(newSandbox(t))
+	const check = "{name: admin, provider: journey, interval: 1s, after_promotion: 1h}"
+	s.sh("dona rollout accept web --variant v2 --difference check:admin:login")
+	s.fail("v2", "login")
+	s.release("v2", check)
+	s.sh("dona rollout watch web")
+	passesAfterPromotion := func() bool {
+		result := s.status().GetRollout().GetAnalysis()[0]
+		return result.GetAfterPromotion() && strings.HasPrefix(result.GetDetail(), "accepted ")
+	}
+	systest.Until(s, "a pass after the promotion", passesAfterPromotion)
+
+	s.fail("v2", "login", "logout")
+	s.untilPrinted("ROLLED_BACK", "dona rollout status web")
+	s.expectRollback("check:admin:logout")
+	s.mustPrint(0, "Evidence of admin:", "dona rollout report web")
+	s.acceptAsOffered()
+	s.sh("dona rollout accept web --difference migration") // so that the next breach only warns
+	s.release("v2", check)
+	s.sh("dona rollout watch web")
+
+	s.fail("v2", "login", "logout", "search")
+	s.untilPrinted("check admin breached after the promotion", "dona rollout status web")
+	if out := s.acceptAsOffered(); !strings.Contains(out, "accepted check:admin:search for v2") {
+		t.Errorf("the offered command prints %s", out)
+	}
+	systest.Until(s, "another pass", passesAfterPromotion)
+}

@@ -1,0 +1,97 @@
+//go:build linux
+
+package cli
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/dodona-project/dodona/internal/testing/systest"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+const (
+	plantedSecret = "quokka"
+	retypedPrice  = "items[].price is a string on "
+
+	// The secret is in values, and in the keys of a record and of maps.
+	oldOrders = `{"items":[{"name":"quokka","price":1.35}],"quokka":1,"score":{"quokka":1},"owners":{"quokka@example.com":{"id":1}}}`
+	newOrders = `{"items":[{"name":"quokka","price":"1.35"}],"score":{"quokka":"1"},"owners":{"quokka@example.com":{}}}`
+)
+
+// serveOrders returns the address of an API.
+func (s *sandbox) serveOrders(orders string, requiresToken bool) string {
+	return systest.Serve(s, func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		switch {
+		case r.URL.Path != "/orders":
+			_, _ = io.WriteString(w, `{"status":"ok"}`) // the client may have left
+		case requiresToken && r.Header.Get("Authorization") == "":
+			w.WriteHeader(http.StatusUnauthorized)
+		default:
+			_, _ = io.WriteString(w, orders) // likewise
+		}
+	})
+}
+
+// requireNoSecretIn checks that files have some text, but not the secret.
+func (s *sandbox) requireNoSecretIn(text string, paths ...string) {
+	s.Helper()
+	for _, path := range paths {
+		s.sh("grep -rqF '%s' %s", text, path)
+		s.mustPrint(1, "", "grep -rao '.\\{0,80\\}"+plantedSecret+"' "+path)
+	}
+}
+
+func TestCompareFailsForAShapeOnlyWithInspect(t *testing.T) {
+	s := newSandbox(t)
+	s.setenv("DONA_LOGIN_SECRET=Bearer 1")
+	s.Write("api.yaml", "rollout: {explore_login: {header: Authorization}, rehearse_paths: [/orders]}")
+	compare := "dona compare --explore links --accept slow -f api.yaml http://" + s.serveOrders(oldOrders, true)
+	retyped := compare + " http://" + s.serveOrders(newOrders, true)
+	public := compare + " http://" + s.serveOrders(oldOrders, false)
+
+	// A comparison waits before it reports a difference, so these run concurrently.
+	differing := []*process{
+		s.start("text", "%s --inspect --report report.html --markdown report.md >report.txt 2>&1", retyped),
+		s.start("json", "%s --inspect --json >report.json", retyped),
+		s.start("public", "%s >public.txt 2>&1", public),
+	}
+	const exposed = "returns JSON without credentials"
+	s.sh("%s >listed.txt 2>&1", retyped)
+	s.mustPrint(0, "No difference", public+" --accept 'exposed:GET /orders'")
+	for _, p := range differing {
+		p.expectExit(5)
+	}
+	s.requireNoSecretIn(".price is a string", "listed.txt", "report.html", "report.md", "report.json", "report.txt")
+	s.requireNoSecretIn(exposed, "public.txt")
+}
+
+func TestChangedShapeIsRolledBackWithoutItsData(t *testing.T) {
+	s := newSandbox(t, "curl")
+	mail := s.newMailbox()
+	host := s.startMTLSHost("web")
+	s.register("v1", s.serveOrders(oldOrders, true))
+	s.sh("dona policy set web --hold-new-variants")
+	s.register("v2", s.serveOrders(newOrders, true))
+	front := s.Address()
+	proxy := s.start("proxy", "dona proxy --identity id-web --service web --listen %s", front)
+	s.Write("web.yaml", "{service: web, variant: v2, rollout: {inspect: true, steps: [50, 100], step: 1h}}")
+	s.sh("dona apply -f web.yaml")
+
+	systest.Until(s, "the rollback", func() bool {
+		s.sh("curl -s -H 'Authorization: Bearer %s' http://%s/orders http://%[2]s/orders || true", plantedSecret, front)
+		return s.status().GetRollout().GetState() == donav1.RolloutStatus_STATE_ROLLED_BACK
+	})
+	notifications := []string{mail.await(&mail.accepted, "rollout.rollback")}
+	for body := range mail.accepted.Range {
+		notifications = append(notifications, body.(string))
+	}
+	s.Write("notifications.json", strings.Join(notifications, "\n"))
+	s.Write("logs.txt", host.Output()+proxy.Output())
+	s.sh("dona status web --json >status.json; dona rollout report web --json >report.json; dona attest fetch web --evidence --out audit")
+	s.requireNoSecretIn(retypedPrice, "notifications.json", "status.json", "report.json", "audit", "cluster")
+	s.requireNoSecretIn("serving", "logs.txt")
+}

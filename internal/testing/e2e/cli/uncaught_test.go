@@ -1,0 +1,104 @@
+//go:build linux
+
+package cli
+
+import (
+	"fmt"
+	"net/http"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/dodona-project/dodona/internal/process/backoff"
+	"github.com/dodona-project/dodona/internal/testing/systest"
+)
+
+// phpShop fails after it has sent status 200: always on /old, and on /board if a method is gone.
+const phpShop = `<?php
+%s
+class Plugin { function %s($key) {} }
+function board($key) { (new Plugin)->render($key); }
+function old($key) { throw new DomainException("no $key\nfor $key"); }
+echo str_repeat('<p>The board', 500);
+flush();
+match (strtok($_SERVER['REQUEST_URI'], '?')) {
+    '/board' => board(getenv('KEY')),
+    '/old' => old(getenv('KEY')),
+    default => null,
+};
+`
+
+func TestNewUncaughtErrorWarns(t *testing.T) {
+	const secret, page = "planted-secret", "docs/reference/during-traffic.md"
+	s := newSandbox(t, "php", "python3")
+	notifications := s.newMailbox()
+	host := s.startMTLSHost("web")
+	s.setenv("DONA_PLUGIN_DIR=cluster/plugins")
+	s.sh("mkdir v1 v2 v3")
+	s.Write("v1/index.php", fmt.Sprintf(phpShop, "", "render"))
+	s.Write("v2/index.php", fmt.Sprintf(phpShop, "\n\n", "draw"))
+	s.Write("errors.py", s.codeBlock(page, "python"))
+	const settings = "{service: web, rollout: {auto: true, steps: [{percent: 50, approve: true}, 100], step: 2s, evidence_wait: 1s%s}}"
+	s.sh("dona plugin install --exec errors errors.py; echo '%s' | dona apply -f -", fmt.Sprintf(settings, ""))
+	run := func(variant, directory string) *process {
+		const php = "php -d display_errors=0 -d log_errors=1 -d zend.exception_ignore_args=0 -S 127.0.0.1:{port}"
+		return s.start(variant, "env KEY=%s dona run web --identity id-web --variant %s --inspect -- %s -t %s", secret, variant, php, directory)
+	}
+	run("v1", "v1")
+	s.sh("dona rollout watch web --variant v1")
+	front := s.Address()
+	proxy := s.start("proxy", "dona proxy --identity id-web --service web --listen %s", front)
+	go func() {
+		for backoff.Sleep(s.Context(), 50*time.Millisecond) == nil {
+			systest.Get("http://" + front + "/board")
+			systest.Get("http://" + front + "/old")
+		}
+	}()
+
+	v2 := run("v2", "v2")
+	const warning = "v2 prints a new uncaught error: Error at index.php:6 in board; count: "
+	notifications.await(&notifications.accepted, warning)
+	s.untilPrinted("dona rollout approve web", "dona rollout status web")
+	s.mustPrint(0, warning, "dona rollout approve web && dona rollout watch web --variant v2")
+	s.mustPrint(0, "index.php:6 in board", "dona rollout report web --markdown | grep -A2 'New uncaught error'")
+	v2.WaitForOutput("Uncaught DomainException: no " + secret)
+	status := s.sh("dona status web")
+	accept := regexp.MustCompile(`dona rollout accept .*`).FindString(status)
+	if accept == "" || strings.Contains(status, "DomainException") {
+		t.Fatalf("want a warning about the new error only:\n%s", status)
+	}
+	s.sh("%s", accept)
+	systest.Until(s, "the warning to clear", func() bool { return len(s.status().GetRollout().GetWarnings()) == 0 })
+
+	s.Write("v3/index.php", strings.ReplaceAll(fmt.Sprintf(phpShop, "", "draw"), "board(", "cart("))
+	s.sh("echo '%s' | dona apply -f -", fmt.Sprintf(settings, ", analysis: [{name: errors, provider: exec}]"))
+	run("v3", "v3")
+	s.mustPrint(1, "errors: exit code 2: Error at index.php:4 in cart", "dona rollout watch web --variant v3")
+
+	written := host.Output() + proxy.Output() + s.sh("dona rollout report web --json; dona status web --json; grep -ra 'in board' cluster")
+	for body := range notifications.accepted.Range {
+		written += body.(string)
+	}
+	if strings.Contains(written, secret) || s.sh("grep -rla %s cluster || true", secret) != "" {
+		t.Error("the message of an error has left its process")
+	}
+}
+
+func TestOwnCheckRunsAgainstBothVersions(t *testing.T) {
+	s := newSandbox(t, "curl", "jq")
+	s.startMTLSHost("web")
+	s.setenv("DONA_PLUGIN_DIR=cluster/plugins")
+	s.Write("api.sh", s.codeBlock("docs/reference/during-traffic.md", "bash"))
+	s.sh("dona plugin install --exec api api.sh")
+	for i, price := range []string{"1.35", "0", "0", "2"} {
+		s.register(fmt.Sprint("v", i+1), systest.Serve(s, func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprintf(w, `{"items":[{"price":%s}]}`, price)
+		}))
+	}
+	const start = "dona rollout start web --no-traffic --steps 100 --step 1s --supersede --provider api=exec --when api=before-traffic "
+	s.expectFailure(start+"--stable v1 --canary v2 --watch", "the check fails only on the new version")
+	s.sh("dona rollout lift web v2; dona rollout weights web v2=100; %s", start+"--stable v2 --canary v3")
+	s.untilPrinted("the check fails on both versions", "dona rollout status web || true")
+	s.mustPrint(0, "PROMOTED", start+"--stable v2 --canary v4 --watch")
+}

@@ -1,0 +1,18 @@
+//go:build linux
+
+package cli
+
+import (
+	"github.com/dodona-project/dodona/internal/testing/e2e/shell"
+)
+
+var shellBlock = shell.Block
+
+// section returns the text under a second-level heading, or the whole page if heading is empty.
+func (s *sandbox) section(page, heading string) string { return s.Section(page, heading) }
+
+// runWalkthrough runs the shell blocks of a page, or of one section.
+func (s *sandbox) runWalkthrough(page, section string) {
+	text := s.section(page, section)
+	s.runBlocks(page, text)
+}

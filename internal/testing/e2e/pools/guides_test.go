@@ -1,0 +1,57 @@
+//go:build linux
+
+package pools
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/dodona-project/dodona/internal/testing/systest"
+)
+
+// TestPoolGuides runs the proxy pool guides with a site and proxies on loopback. It adds
+// only the settings that the guides prescribe for such addresses.
+func TestPoolGuides(t *testing.T) {
+	for _, name := range []string{"proxy-list", "proxy-pools", "gateway"} {
+		t.Run(name, func(t *testing.T) {
+			s := newSandbox(t, "tinyproxy", "curl", "openssl")
+			site := systest.Serve(s, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "Example Domain") })
+			loopback := strings.NewReplacer(
+				"https://example.com", "http://"+site,
+				"--check-url ", "--allow-private --check-url ",
+				"serve proxies.txt", "serve proxies.txt --listen 127.0.0.1:3128", // RunBlocks substitutes a free port
+				"    protocol:", "    allowAddresses: [loopback]\n    check: {probeConfig: {allow: [loopback], basic_target: '"+site+"'}}\n    protocol:",
+				"    onUnavailable:", "    targetPolicy: {allowPrivate: true, allowPorts: [1024-65535]}\n    onUnavailable:",
+				"\ngateway:\n", "\ngateway:\n  upstreams: {allow: [loopback]}\n",
+			)
+			s.Write("proxies.txt", s.vendorProxy()+s.vendorProxy())
+			s.Write("pool.yaml", loopback.Replace(s.CodeBlock("docs/guides/proxy-pools.md", "yaml")))
+			s.RunBlocks(name, loopback.Replace(s.Page("docs/guides/"+name+".md")))
+		})
+	}
+}
+
+func TestReadmePool(t *testing.T) {
+	s := newSandbox(t, "tinyproxy", "curl", "script", "stty")
+	site := systest.Serve(s, func(http.ResponseWriter, *http.Request) {})
+	loopback := strings.NewReplacer(
+		"https://example.com", "http://"+site,
+		"serve proxies.txt", "serve proxies.txt --allow-private --listen 127.0.0.1:3128",
+		"pool.log; do", "pool.log && grep -q '2 available' pool.log; do", // the second check may end after the requests
+	)
+	s.Write("proxies.txt", s.vendorProxy()+s.vendorProxy())
+	const stop = "\n```sh\nkill $(jobs -pr); wait\n```\n"
+	s.RunOnTerminal("README.md", loopback.Replace(s.Section("README.md", "Proxy pools"))+stop)
+}
+
+// vendorProxy starts a proxy and returns its line for a list. Its environment is empty,
+// so that ExpectNoProcesses does not attribute it to the walkthrough.
+func (s *sandbox) vendorProxy() string {
+	port := s.Port()
+	conf := s.Write(port+".conf", "Listen 127.0.0.1\nPort "+port+"\nLogLevel Error\nBasicAuth user secret\n")
+	s.Background("vendor"+port, "env -i %s -d -c %s", systest.Tool(s, "tinyproxy"), conf)
+	systest.Until(s, "tinyproxy", func() bool { status, _ := systest.Get("http://127.0.0.1:" + port); return status != 0 })
+	return "127.0.0.1:" + port + ":user:secret\n"
+}

@@ -1,0 +1,210 @@
+//go:build linux
+
+package soak
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/dodona-project/dodona/internal/testing/systest"
+)
+
+const (
+	changeRules = "change-rules"
+	wrongRegion = "wrong-region"
+
+	// hostDelay is half the round trip between a starting caller and the hosts, as between regions.
+	hostDelay = 40 * time.Millisecond
+
+	// exposure is how long the traffic runs in each state of a recovery or a partition.
+	exposure = 3 * time.Second
+)
+
+// ruleActions run one at a time, under traffic.
+var ruleActions = map[string]struct {
+	run   func(*rulesRun, step)
+	store string // that it requires, if any
+}{
+	changeRules: {run: (*rulesRun).applyChanges},
+
+	"old-cache": {run: func(r *rulesRun, s step) {
+		r.stopCaller(s)
+		r.applyChanges(s)
+		r.awaitPropagation()
+		r.startDistantCaller(s.caller)
+	}},
+	wrongRegion: {run: func(r *rulesRun, s step) {
+		r.stopCaller(s)
+		r.log.propose(s.changes[0])()
+		r.awaitPropagation()
+		r.startDistantCaller(s.caller)
+	}},
+	"cut-off": {run: func(r *rulesRun, s step) {
+		defer r.cutOff(s)()
+		r.applyChanges(s)
+		time.Sleep(exposure)
+	}},
+	// The caller has received the change, so its cache must not bring the earlier routes back.
+	"restart-cut-off": {run: func(r *rulesRun, s step) {
+		r.applyChanges(s)
+		r.awaitPropagation()
+		r.stopCaller(s)
+		defer r.cutOff(s)()
+		r.startCaller(s.caller)
+		time.Sleep(cacheWait + exposure)
+	}},
+
+	"erase-redis": {store: redisStore, run: func(r *rulesRun, s step) {
+		r.loseStore(s, func() {
+			if s.abrupt { // only their files can have the rules
+				defer r.stopHosts(s, r.Hosts...)()
+			}
+			r.eraseRedis()
+		})
+	}},
+	"restore-redis": {store: redisStore, run: func(r *rulesRun, s step) {
+		r.restoreAfter(redisStore, s, func() {})
+	}},
+	// The operator adopts the store on the first host, which has missed the changes.
+	"erase-redis-with-outdated-host": {store: redisStore, run: func(r *rulesRun, s step) {
+		start := r.stopHosts(s, r.Hosts[0])
+		r.loseStore(s, func() {
+			r.eraseRedis()
+			start()
+		})
+	}},
+
+	"erase-embedded": {store: embeddedStore, run: func(r *rulesRun, s step) {
+		r.replaceEmbedded(s, func() {})
+	}},
+	"restore-embedded": {store: embeddedStore, run: func(r *rulesRun, s step) {
+		r.restoreAfter(embeddedStore, s, func() {})
+	}},
+	"copy-back-embedded": {store: embeddedStore, run: func(r *rulesRun, s step) {
+		back := r.history.outage(storeData)
+		start := r.stopHosts(s, r.Hosts...)
+		old, err := os.ReadFile(r.embeddedFile())
+		systest.Must(r.t, err)
+		start()
+		r.until("the host is back", r.hostsReady)
+		back()
+		r.replaceEmbedded(s, func() { systest.Must(r.t, os.WriteFile(r.embeddedFile(), old, 0o600)) })
+	}},
+}
+
+func (r *rulesRun) applyChanges(s step) {
+	for _, c := range s.changes {
+		acknowledge := r.log.propose(c)
+		r.dona(c.command)
+		acknowledge()
+	}
+}
+
+// startDistantCaller starts a caller whose hosts are healthy, but not close.
+func (r *rulesRun) startDistantCaller(name string) {
+	defer r.impair(name, systest.Impairment{Delay: hostDelay})()
+	r.startCaller(name)
+	time.Sleep(cacheWait)
+}
+
+func (r *rulesRun) impair(caller string, i systest.Impairment) (repair func()) {
+	set := func(i systest.Impairment) {
+		for _, relay := range r.callers[caller].relays() {
+			relay.Impair(i, i)
+		}
+	}
+	set(i)
+	return func() { set(systest.Impairment{}) }
+}
+
+func (r *rulesRun) cutOff(s step) (reconnect func()) {
+	r.history.event("FAULT %s is cut off", s.caller)
+	end := r.history.outage(faultOn + s.caller)
+	repair := r.impair(s.caller, systest.Impairment{Drop: s.abrupt, Reset: !s.abrupt})
+	return func() {
+		repair()
+		end()
+		r.history.event("END   %s is cut off", s.caller)
+	}
+}
+
+func (r *rulesRun) stop(s step, p *systest.Process) {
+	r.history.event("FAULT stopping %s", p.Name)
+	if s.abrupt {
+		p.Kill()
+	} else if p.Stop(systest.Patience) {
+		r.history.violate(recovery, p.Name+" did not exit on SIGTERM")
+	}
+}
+
+func (r *rulesRun) stopHosts(s step, hosts ...*systest.Host) (start func()) {
+	for _, h := range hosts {
+		r.stop(s, h.Process)
+	}
+	return func() {
+		for _, h := range hosts {
+			h.Launch()
+		}
+	}
+}
+
+func (r *rulesRun) eraseRedis() { systest.Must(r.t, r.Redis.Do(systest.RedisPassword, "FLUSHALL")) }
+
+func (r *rulesRun) embeddedFile() string { return filepath.Join(r.Hosts[0].DataDir, "store.db") }
+
+// replaceEmbedded is loseStore for a host that is stopped while its store is deleted and replaced.
+func (r *rulesRun) replaceEmbedded(s step, replace func()) {
+	r.loseStore(s, func() {
+		defer r.stopHosts(s, r.Hosts...)()
+		systest.Must(r.t, os.Remove(r.embeddedFile()))
+		replace()
+	})
+}
+
+// loseStore makes the changes, loses them and recovers. The operator repeats only the ingress
+// rules, so every restriction has to survive by itself. Running callers reject older snapshots,
+// which would hide a loss, so one starts again without its cache.
+func (r *rulesRun) loseStore(s step, lose func()) {
+	r.applyChanges(s)
+	if !s.abrupt {
+		r.awaitPropagation()
+	}
+	defer r.history.outage(storeData)()
+	lose()
+	r.history.event("FAULT the store has lost data")
+	r.stopCaller(step{caller: s.caller, abrupt: true})
+	systest.Must(r.t, os.RemoveAll(r.cacheDir(s.caller)))
+	r.history.restarted(s.caller)
+	r.startCaller(s.caller)
+	time.Sleep(exposure)
+
+	r.until("the store is adopted", func() error {
+		ready, _, err := r.adoptIfForeign()
+		if ready < len(r.Hosts) {
+			return errors.Join(fmt.Errorf("%d hosts are ready", ready), err)
+		}
+		return r.ruleEndpointsListed()
+	})
+	r.setIngress()
+	r.applyChanges(step{changes: s.pending})
+	time.Sleep(exposure)
+	r.dona("store release --reason soak")
+}
+
+// restoreAfter saves the store, runs lost, and then recovers from that backup as loseStore does.
+func (r *rulesRun) restoreAfter(store string, s step, lost func()) {
+	if store == redisStore {
+		systest.Must(r.t, r.Redis.Do(systest.RedisPassword, "SAVE"))
+		lost()
+		r.loseStore(s, func() { systest.Must(r.t, r.restoreRedis()) })
+		return
+	}
+	r.backups++
+	backup := fmt.Sprint("rules-", r.backups, ".backup")
+	r.dona("store backup " + backup)
+	lost()
+	r.replaceEmbedded(s, func() { r.dona("store restore " + backup + " --data-dir " + r.Hosts[0].DataDir) })
+}

@@ -1,6 +1,0 @@
-// Package version holds the version of this source tree. The plugin SDK reports it to
-// the host, buildinfo derives development versions from it, and make dist reads it.
-package version
-
-// Source is the next release followed by -dev. Only a release commit omits the suffix.
-const Source = "0.10.0-dev"
