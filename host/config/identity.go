@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"go.yaml.in/yaml/v3"
@@ -13,7 +14,9 @@ import (
 
 const maxSANs = 100
 
-var dnsName = regexp.MustCompile(`^(\*\.)?([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`)
+var dnsName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(\*\.)?([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`)
+})
 
 func identitySettings() []Setting {
 	return []Setting{
@@ -51,7 +54,7 @@ func setSANs(c *Config, list string) error {
 		case err == nil && ip.Zone() == "" && !ip.IsUnspecified():
 		case !strings.ContainsAny(name, ".:"):
 			return fmt.Errorf("must be an IP address or a DNS name with a dot, got %q; single-label names are reserved for workload certificates", short(name))
-		case len(name) > 253 || !dnsName.MatchString(name):
+		case len(name) > 253 || !dnsName().MatchString(name):
 			return fmt.Errorf("must be a DNS name or IP address that clients connect to, without a scheme or port, got %q", short(name))
 		}
 		sans = append(sans, name)

@@ -16,6 +16,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"sync"
 
 	"go.yaml.in/yaml/v3"
 
@@ -35,8 +36,8 @@ const (
 var Kinds = []string{"strategy", "analysis", "probe"}
 
 var (
-	nameGrammar     = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,62}$`)
-	platformGrammar = regexp.MustCompile(`^[a-z0-9]{1,32}_[a-z0-9]{1,32}$`)
+	nameGrammar     = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,62}$`) })
+	platformGrammar = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9]{1,32}_[a-z0-9]{1,32}$`) })
 	digestGrammar   = regexp.MustCompile(`^sha256:[0-9a-f]{64}$`)
 )
 
@@ -44,10 +45,10 @@ var (
 const NameRule = "1 to 63 characters from a-z, 0-9 and -"
 
 // ValidName reports whether a plugin can have a name.
-func ValidName(name string) bool { return nameGrammar.MatchString(name) }
+func ValidName(name string) bool { return nameGrammar().MatchString(name) }
 
 // ValidPlatform reports whether a text has the form <os>_<arch>.
-func ValidPlatform(text string) bool { return platformGrammar.MatchString(text) }
+func ValidPlatform(text string) bool { return platformGrammar().MatchString(text) }
 
 // An Entry pins one plugin.
 type Entry struct {

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/dodona-project/dodona/builtin/internal/fetch"
 )
@@ -21,8 +22,8 @@ const (
 var (
 	// variable is what a header may be taken from. The prefix keeps all else out
 	// of reach that a process has in its environment.
-	variable   = regexp.MustCompile(`^WEBHOOK_[A-Z0-9_]{1,120}$`)
-	headerName = regexp.MustCompile(`^[A-Za-z0-9-]{1,64}$`)
+	variable   = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^WEBHOOK_[A-Z0-9_]{1,120}$`) })
+	headerName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9-]{1,64}$`) })
 
 	// ours are the headers that the request or the connection decides.
 	ours = []string{"Accept", "Accept-Encoding", "Connection", "Content-Length", "Content-Type", "Expect", "Host",
@@ -67,11 +68,11 @@ func (c Config) header() (http.Header, error) {
 		canonical := http.CanonicalHeaderKey(name)
 		value := os.Getenv(from)
 		switch {
-		case !headerName.MatchString(name) || slices.Contains(ours, canonical):
+		case !headerName().MatchString(name) || slices.Contains(ours, canonical):
 			return nil, fmt.Errorf("headers: the name %.64q is not allowed: use only letters, digits and -, and no reserved header names", name)
 		case h.Get(canonical) != "":
 			return nil, fmt.Errorf("headers: duplicate header %s (names are case-insensitive)", canonical)
-		case !variable.MatchString(from):
+		case !variable().MatchString(from):
 			return nil, fmt.Errorf("headers: only WEBHOOK_* variables are allowed, but %s uses %.64q", canonical, from)
 		case value == "":
 			return nil, fmt.Errorf("headers: %s is not set in the plugin's environment (required by header %s)", from, canonical)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"sync"
 
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/internal/spec/limits"
@@ -16,7 +17,7 @@ const (
 	podPlaceholder = "{pod}"
 )
 
-var objectName = regexp.MustCompile(`^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$`)
+var objectName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$`) })
 
 // accounts are keyed by namespace/name.
 type accounts map[string]account
@@ -57,7 +58,7 @@ func parseAccounts(file string, text []byte) (accounts, error) {
 }
 
 func checkObjectName(name string) error {
-	if !objectName.MatchString(name) {
+	if !objectName().MatchString(name) {
 		return fmt.Errorf("must be a Kubernetes name without wildcards, got %s", limits.QuoteOrEmpty(name))
 	}
 	return nil

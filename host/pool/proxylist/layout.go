@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/dodona-project/dodona/host/pool/internal/notes"
 	"github.com/dodona-project/dodona/host/pool/secret"
@@ -38,21 +39,23 @@ const (
 	kinds
 )
 
-var kindPatterns = [...]*regexp.Regexp{
-	note: regexp.MustCompile(`^(?:` + strings.Join([]string{
-		`[^\pL\d]*`,                  // symbols
-		`[A-Z]{2}(-[A-Z!-]*)?|AS\d+`, // a country with flags, or a network
-		`[(\[][\pL\d .%-]+[)\],:]|[(\[]\pL+|\pL+[)\]]`,              // words in brackets
-		`\d{1,4}([.:/-]\d{1,4})+(T\d\d:.*|ms|s|%)?|\d{1,5}(ms|s|%)`, // a time, address or measurement
-		`(?i:elite( proxy)?|anonymous|(high|low)([ _-]?anon\w*)?|transparent|https?|socks[45]|country|latency|ping|speed|status)`,
-		`(?i:ok|success|fail(ed|ure)?|a?live|dead|working|good|bad|up|down|online|offline|fast|slow|checked|unknown|n/a|true|false|yes|no)`,
-	}, "|") + `)$`),
-	name: regexp.MustCompile(`^(\p{Lu}\p{Ll}+([.-]\pL*)*|\p{Lu}.* .*|\p{Lo}+)$`),
-	word: regexp.MustCompile(`^([a-z]+|[A-Z]+|\d+)$`),
-}
+var kindPatterns = sync.OnceValue(func() []*regexp.Regexp {
+	return []*regexp.Regexp{
+		note: regexp.MustCompile(`^(?:` + strings.Join([]string{
+			`[^\pL\d]*`,                  // symbols
+			`[A-Z]{2}(-[A-Z!-]*)?|AS\d+`, // a country with flags, or a network
+			`[(\[][\pL\d .%-]+[)\],:]|[(\[]\pL+|\pL+[)\]]`,              // words in brackets
+			`\d{1,4}([.:/-]\d{1,4})+(T\d\d:.*|ms|s|%)?|\d{1,5}(ms|s|%)`, // a time, address or measurement
+			`(?i:elite( proxy)?|anonymous|(high|low)([ _-]?anon\w*)?|transparent|https?|socks[45]|country|latency|ping|speed|status)`,
+			`(?i:ok|success|fail(ed|ure)?|a?live|dead|working|good|bad|up|down|online|offline|fast|slow|checked|unknown|n/a|true|false|yes|no)`,
+		}, "|") + `)$`),
+		name: regexp.MustCompile(`^(\p{Lu}\p{Ll}+([.-]\pL*)*|\p{Lu}.* .*|\p{Lo}+)$`),
+		word: regexp.MustCompile(`^([a-z]+|[A-Z]+|\d+)$`),
+	}
+})
 
 func kindOf(cell string) int {
-	for kind, pattern := range kindPatterns {
+	for kind, pattern := range kindPatterns() {
 		if pattern.MatchString(cell) {
 			return kind
 		}

@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // The symptoms of a changed shape. A difference with ChangedField may end in a field, as in
@@ -19,10 +20,12 @@ const MaxFieldLen = 100
 
 const keyPattern = `(\*|#[0-9a-f]{4}|[\pL\w@$:-]+)`
 
-var fieldName = regexp.MustCompile(`^(\[\]|` + keyPattern + `)(\[\]|\.` + keyPattern + `)*$`)
+var fieldName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(\[\]|` + keyPattern + `)(\[\]|\.` + keyPattern + `)*$`)
+})
 
 // IsField reports whether a name is the path of a JSON field.
-func IsField(name string) bool { return len(name) <= MaxFieldLen && fieldName.MatchString(name) }
+func IsField(name string) bool { return len(name) <= MaxFieldLen && fieldName().MatchString(name) }
 
 // SplitField separates a field from the page before it. A path contains no space.
 func SplitField(name string) (page, field string) {

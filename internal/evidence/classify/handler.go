@@ -4,6 +4,7 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
+	"sync"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -13,7 +14,7 @@ import (
 
 var (
 	handlerName   = regexp.MustCompile(`^[A-Za-z][A-Za-z_./:-]*$`)
-	operationName = regexp.MustCompile(`^[A-Za-z_]\w{0,63}$`)
+	operationName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z_]\w{0,63}$`) })
 )
 
 // Handler returns a hash of the parameters that start with an underscore and have a word as their
@@ -34,7 +35,7 @@ func Handler(rawQuery string) (hash uint32) {
 
 // OperationName returns the name of a GraphQL operation, or "" if it is invalid or too long.
 func OperationName(name string) string {
-	if !operationName.MatchString(name) {
+	if !operationName().MatchString(name) {
 		return ""
 	}
 	return name

@@ -5,6 +5,7 @@ package uncaught
 
 import (
 	"regexp"
+	"sync"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -17,8 +18,10 @@ const Symptom = "uncaught"
 
 var (
 	validID    = regexp.MustCompile(`^[0-9a-f]{8}$`)
-	validType  = regexp.MustCompile(`^([\w$.:\\<>]{1,100}|[A-Za-z]{1,8} error)$`)
-	validPlace = regexp.MustCompile(`^[\w$.@+<>\[\]-]{1,100}(:\d{1,9})?( in [\w$.:#?!=*()<>\\-]{1,100})?$`)
+	validType  = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^([\w$.:\\<>]{1,100}|[A-Za-z]{1,8} error)$`) })
+	validPlace = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^[\w$.@+<>\[\]-]{1,100}(:\d{1,9})?( in [\w$.:#?!=*()<>\\-]{1,100})?$`)
+	})
 )
 
 // IsID reports whether a string could identify an error.
@@ -26,7 +29,7 @@ func IsID(text string) bool { return validID.MatchString(text) }
 
 // IsValid reports whether a reported error could come from this package.
 func IsValid(e *donav1.UncaughtError) bool {
-	isNamed := validType.MatchString(e.GetType()) && validPlace.MatchString(e.GetPlace())
+	isNamed := validType().MatchString(e.GetType()) && validPlace().MatchString(e.GetPlace())
 	return isNamed && IsID(e.GetId()) && e.GetCount() > 0
 }
 

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode/utf8"
 	"time"
 )
 
@@ -78,13 +79,13 @@ func ParseUnpersist(values, persist []string) (paths []string, err error) {
 
 // persistentPath excludes the separators of docker run --mount, and the + that replaces / in the name
 // of the path's data directory.
-var persistentPath = regexp.MustCompile(`^[\pL\pM\pN_.@/ -]{1,200}$`)
+var persistentPath = regexp.MustCompile(`^[\pL\pM\pN_.@/ -]+$`)
 
 func (a Application) validateApplication() error {
 	for _, name := range a.Persist {
 		leaves := slices.Contains(strings.Split(name, "/"), "..")
 		switch {
-		case !persistentPath.MatchString(name):
+		case !persistentPath.MatchString(name), utf8.RuneCountInString(name) > 200:
 			return fmt.Errorf("--persist must have at most 200 letters, digits, spaces and _.@/-, got %q; repeat the flag for each path", name)
 		case name == ".", name == "/", leaves, name != path.Clean(name):
 			return fmt.Errorf("--persist must be a directory inside the application, such as uploads, got %q", name)

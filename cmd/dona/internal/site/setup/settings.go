@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"unicode"
 	"unicode/utf8"
 
@@ -93,7 +94,9 @@ var ErrIncomplete = errors.New("specify --domain for an HTTPS site, --listen to 
 
 var (
 	userName = regexp.MustCompile(`^[a-z][a-z0-9-]{0,30}$`)
-	dnsName  = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`)
+	dnsName  = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`)
+	})
 )
 
 // Validate checks the syntax of the request, except for its domains.
@@ -154,5 +157,5 @@ func (s Settings) validate() error {
 }
 
 func routable(name string) bool {
-	return dnsName.MatchString(name) || net.ParseIP(name).IsGlobalUnicast()
+	return dnsName().MatchString(name) || net.ParseIP(name).IsGlobalUnicast()
 }
