@@ -48,7 +48,7 @@ ALL_PKGS := $(filter %/verdict,$(SYSTEM_PKGS)) ./host/release/verdictsim ./inter
   ./host/wiring/pluginadmin/recipes ./cmd/dona/internal/{demo,proxy} ./internal/testing/e2e/{singlehost,soak} ./examples/plugins $(SYSTEM_PKGS) ./...
 
 # Packages that share state between goroutines on the request path, or in sessions and stores.
-RACE_PKGS := ./host/{session,store} ./plugins/runner ./sdk/dona ./sdk/dona/{donagrpc,identity,svidfile} \
+RACE_PKGS := ./host/{session,store} ./plugins/runner ./internal/client ./sdk/dona ./sdk/dona/{donagrpc,identity,svidfile} \
   ./internal/{client,ingress}/... ./sdk/{worker,worker/upstream,plugin} ./cmd/dona/internal/{proxy,proxy/endpoint,register} \
   ./cmd/proxy-gateway/internal/{forward,wait} ./cmd/proxy-checker/internal/session
 

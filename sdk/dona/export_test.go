@@ -1,16 +1,4 @@
 package dona
 
-import "time"
-
 // WithRandom replaces the random numbers of waits, so that tests need not wait.
-func WithRandom(f func() float64) Option { return func(o *options) { o.random = f } }
-
-// SameConnection reports whether two clients share the connection to their first
-// host.
-func SameConnection(a, b *Client) bool { return a.hosts[0].conn == b.hosts[0].conn }
-
-// CookieKey returns the key that signs sticky cookies, or "".
-func CookieKey(s *Service) string { return string(s.signer.Key()) }
-
-// UpstreamTimeout returns the timeout that the service's snapshot sets.
-func UpstreamTimeout(s *Service) time.Duration { return s.ingress.Load().timeout }
+func WithRandom(f func() float64) Option { return func(o *options) { o.Random = f } }

@@ -18,8 +18,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/client"
 	"github.com/dodona-project/dodona/internal/client/donatest"
-	"github.com/dodona-project/dodona/internal/client/inflight"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -103,7 +103,7 @@ func TestRoutesFromTheDiskCache(t *testing.T) {
 		if err := service.Ready(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if got := inflight.SetOf(service).Routes.HTTP("GET", "/cart"); got != "cart" {
+		if got := (*client.Service)(service).Calls().Routes.HTTP("GET", "/cart"); got != "cart" {
 			t.Errorf("got %q", got)
 		}
 	})

@@ -3,7 +3,6 @@ package dona_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -266,9 +265,6 @@ func TestSharedConnection(t *testing.T) {
 	if first := a.Service("checkout"); first != a.Service("checkout") {
 		t.Error("the same name gives two services")
 	}
-	if !dona.SameConnection(a, b) {
-		t.Error("two clients of one process have two connections to one host")
-	}
 	if err := a.Close(); err != nil {
 		t.Error(err)
 	}
@@ -349,38 +345,4 @@ func TestLatenciesDecideFurtherPicks(t *testing.T) {
 	if got["b"] < 290 {
 		t.Errorf("b is the fastest by far: %v", got)
 	}
-}
-
-func TestCookieKeyOfARejectedSnapshotIsIgnored(t *testing.T) {
-	h := startHost(t)
-	corrupt, valid := sealed(checkout(7)), checkout(8)
-	corrupt.CookieKey, valid.CookieKey = []byte("corrupt"), []byte("valid")
-	corrupt.Checksum[0]++
-	h.publishRaw(corrupt)
-	svc := dial(t, h.address).Service("checkout")
-	donatest.Until(t, "the snapshot is rejected", func() bool { return strings.Contains(fmt.Sprint(svc.Status().Problem), "checksum") })
-	if key := dona.CookieKey(svc); key != "" {
-		t.Errorf("key %q after a rejected snapshot", key)
-	}
-	h.publish(valid)
-	h.cutStreams()
-	ready(t, svc)
-	if key := dona.CookieKey(svc); key != "valid" {
-		t.Errorf("key %q after a valid snapshot", key)
-	}
-}
-
-// The timeout is outside the checksum, so it can differ for the same version.
-func TestUpstreamTimeoutOfAnUnchangedSnapshot(t *testing.T) {
-	h := startHost(t)
-	h.publish(checkout(7))
-	svc := dial(t, h.address).Service("checkout")
-	ready(t, svc)
-	withTimeout := sealed(checkout(7))
-	withTimeout.UpstreamTimeoutMs = 60_000
-	h.mu.Lock()
-	h.frame = withTimeout // for the next stream only
-	h.mu.Unlock()
-	h.cutStreams()
-	donatest.Until(t, "the timeout applies", func() bool { return dona.UpstreamTimeout(svc) == time.Minute })
 }

@@ -33,6 +33,7 @@ type Network struct {
 	HostLink *LossyListener
 
 	t         *testing.T
+	settle    func() // waits until the client has handled a snapshot
 	listeners sync.Map
 	mu        sync.Mutex
 	snapshot  *donav1.ConfigSnapshot
@@ -56,7 +57,17 @@ func Canary(endpoints int) *donav1.ConfigSnapshot {
 
 // NewNetwork serves s for every service and waits until the client has it for checkout.
 func NewNetwork(t *testing.T, s *donav1.ConfigSnapshot, opts ...dona.Option) *Network {
-	n := &Network{t: t, changed: make(chan struct{})}
+	return newNetwork(t, s, opts, synctest.Wait)
+}
+
+// NewRealTimeNetwork is NewNetwork outside testing/synctest, for endpoints that have real sockets.
+// Publish does not wait for the client.
+func NewRealTimeNetwork(t *testing.T, s *donav1.ConfigSnapshot, opts ...dona.Option) *Network {
+	return newNetwork(t, s, opts, func() {})
+}
+
+func newNetwork(t *testing.T, s *donav1.ConfigSnapshot, opts []dona.Option, settle func()) *Network {
+	n := &Network{t: t, changed: make(chan struct{}), settle: settle}
 	n.Publish(s)
 	server := grpc.NewServer(grpc.MaxConcurrentStreams(250), grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second}))
 	donav1.RegisterControlPlaneServer(server, n)
@@ -103,7 +114,7 @@ func (n *Network) Publish(s *donav1.ConfigSnapshot) {
 	close(n.changed)
 	n.snapshot, n.changed = s, make(chan struct{})
 	n.mu.Unlock()
-	synctest.Wait()
+	n.settle()
 }
 
 // WatchConfig implements the host.

@@ -17,17 +17,6 @@ const (
 	sweepEvery = 100 * time.Millisecond // resolution of timeouts and grace periods
 )
 
-// Package dona sets these so that adapters in other packages can track calls
-// without an exported API.
-var (
-	// SetOf returns the Set of a *dona.Service.
-	SetOf func(service any) *Set
-	// Report ends a *dona.Pick with a Result.
-	Report func(pick any, r Result)
-	// LastResorts returns the usable endpoints that a *dona.Service does not list.
-	LastResorts func(service any) []LastResort
-)
-
 // LastResort is an endpoint that a pick may return although it is not listed.
 type LastResort struct {
 	Endpoint decide.Endpoint

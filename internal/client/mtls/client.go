@@ -23,14 +23,6 @@ const (
 	HandshakeTimeout = 10 * time.Second
 )
 
-// Package dona sets these, so that package donagrpc can use them without an exported API.
-var (
-	// ClientConfigOf returns the configuration for calls to a *dona.Service, or nil for plaintext.
-	ClientConfigOf func(service any) *tls.Config
-	// ServerOf returns the server of a *dona.Client.
-	ServerOf func(client any, config ServerConfig) (*Server, error)
-)
-
 // ClientConfig presents the source's current SVID, and accepts only the ID of the service in the
 // same trust domain.
 func ClientConfig(source identity.Source, service string) *tls.Config {

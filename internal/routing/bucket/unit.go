@@ -9,6 +9,3 @@ const UnknownUnit = "\x00unknown"
 
 // RequestKey is the context key of the decide.Request that has a call's unit.
 type RequestKey struct{}
-
-// IsForwardedBy reports whether a *dona.Client forwards units. Package dona sets it for package donagrpc.
-var IsForwardedBy func(client any) bool

@@ -90,3 +90,13 @@ type UnavailableError struct {
 func (e *UnavailableError) Error() string {
 	return fmt.Sprintf("unavailable: service %s: %s", e.Service, e.Why)
 }
+
+// RequestError means that an HTTP request was invalid or its body could not be read.
+// It does not count against the endpoint.
+type RequestError struct{ Err error }
+
+// Error returns the message of the underlying error.
+func (e *RequestError) Error() string { return e.Err.Error() }
+
+// Unwrap returns the underlying error.
+func (e *RequestError) Unwrap() error { return e.Err }

@@ -10,14 +10,14 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/internal/client"
 	"github.com/dodona-project/dodona/internal/client/inflight"
-	"github.com/dodona-project/dodona/sdk/dona"
 )
 
 // call is one attempt of an RPC, or its wait for a connection.
 type call struct {
 	inflight.Call
-	pick   dona.Pick
+	pick   client.Pick
 	route  *route
 	ctx    context.Context
 	socket *socket // nil while it waits
@@ -28,7 +28,7 @@ type call struct {
 // calls holds finished attempts.
 var calls sync.Pool
 
-func (r *route) newCall(ctx context.Context, pick *dona.Pick) *call {
+func (r *route) newCall(ctx context.Context, pick *client.Pick) *call {
 	c, reused := calls.Get().(*call)
 	if !reused {
 		c = &call{}
@@ -41,7 +41,7 @@ func (r *route) newCall(ctx context.Context, pick *dona.Pick) *call {
 }
 
 // start tracks an attempt on a ready connection.
-func (r *route) start(info balancer.PickInfo, pick *dona.Pick, over *socket) *call {
+func (r *route) start(info balancer.PickInfo, pick *client.Pick, over *socket) *call {
 	c := r.newCall(info.Ctx, pick)
 	c.socket = over
 	c.Route = r.calls.Routes.GRPC(info.FullMethodName)
@@ -62,7 +62,7 @@ func (r *route) start(info balancer.PickInfo, pick *dona.Pick, over *socket) *ca
 
 func (c *call) end(how inflight.Ending, status inflight.Status) {
 	if result, first := c.End(how, status); first {
-		inflight.Report(&c.pick, result)
+		c.pick.Report(result)
 	}
 }
 

@@ -9,9 +9,8 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/resolver"
 
+	"github.com/dodona-project/dodona/internal/client"
 	"github.com/dodona-project/dodona/internal/client/inflight"
-	"github.com/dodona-project/dodona/internal/client/mtls"
-	"github.com/dodona-project/dodona/sdk/dona"
 )
 
 // bundle holds the credentials that the balancer gives to each connection, in place of those in the
@@ -23,12 +22,12 @@ type bundle struct {
 }
 
 // newBundle prefers the credentials of dona.WithMTLS, so that no dial option can result in plaintext.
-func newBundle(service *dona.Service, opts resolver.BuildOptions) bundle {
+func newBundle(service *client.Service, opts resolver.BuildOptions) bundle {
 	b := bundle{transport: opts.DialCreds}
 	if opts.CredsBundle != nil {
 		b.transport, b.perRPC = opts.CredsBundle.TransportCredentials(), opts.CredsBundle.PerRPCCredentials()
 	}
-	if config := mtls.ClientConfigOf(service); config != nil {
+	if config := service.MTLSConfig(); config != nil {
 		b.transport, b.isMTLS = credentials.NewTLS(config), true
 	}
 	return b

@@ -27,8 +27,8 @@ import (
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/internal/client"
 	"github.com/dodona-project/dodona/internal/client/inflight"
-	"github.com/dodona-project/dodona/internal/routing/bucket"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
@@ -86,18 +86,18 @@ func (sharedBuilder) Build(target resolver.Target, cc resolver.ClientConn, opts 
 }
 
 type builder struct {
-	client *dona.Client
+	client *client.Client
 	config Config
 }
 
-func newBuilder(client *dona.Client, config Config) *builder {
+func newBuilder(c *dona.Client, config Config) *builder {
 	if config.Request == nil {
 		config.Request = func(ctx context.Context, _ string) dona.Request { return dona.FromContext(ctx) }
 	}
 	if config.Failure == nil {
 		config.Failure = failure
 	}
-	return &builder{client: client, config: config}
+	return &builder{client: (*client.Client)(c), config: config}
 }
 
 // failure is the default of Config.Failure: the codes by which a server says that
@@ -125,8 +125,8 @@ func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, opts res
 	r := &watcher{
 		cc: cc,
 		route: &route{
-			service: service, config: b.config, calls: inflight.SetOf(service),
-			credentials: newBundle(service, opts), hasDialer: opts.Dialer != nil, forwardsUnit: bucket.IsForwardedBy(b.client),
+			service: service, config: b.config, calls: service.Calls(),
+			credentials: newBundle(service, opts), hasDialer: opts.Dialer != nil, forwardsUnit: b.client.ForwardsUnit(),
 		},
 		config: config,
 		ended:  make(chan struct{}),

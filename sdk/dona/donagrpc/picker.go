@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/internal/client"
 	"github.com/dodona-project/dodona/internal/client/inflight"
 	"github.com/dodona-project/dodona/internal/client/mtls"
 	"github.com/dodona-project/dodona/internal/protocol"
@@ -102,7 +103,7 @@ func (p *picker) pick(info balancer.PickInfo, req dona.Request, h *history) (bal
 }
 
 // checkDirect cancels a pick that is restricted to some regions, unless its socket leads to the endpoint.
-func (p *picker) checkDirect(over *socket, req *dona.Request, pick *dona.Pick) error {
+func (p *picker) checkDirect(over *socket, req *dona.Request, pick *client.Pick) error {
 	if over == nil || !over.detour {
 		return nil
 	}
@@ -126,7 +127,7 @@ func (p *picker) unitMetadata(value string) metadata.MD {
 
 // decide keeps a parked call's pick while its snapshot is current. Deciding again
 // would move waiting calls off a variant that cannot connect, without a trace.
-func (p *picker) decide(ctx context.Context, req dona.Request, parked *call, retry bool) (dona.Pick, error) {
+func (p *picker) decide(ctx context.Context, req dona.Request, parked *call, retry bool) (client.Pick, error) {
 	if parked != nil {
 		if parked.pick.Decision.ConfigVersion == p.service.Status().Version {
 			return parked.pick, nil
@@ -142,7 +143,7 @@ func (p *picker) decide(ctx context.Context, req dona.Request, parked *call, ret
 
 // skipFailed replaces a pick whose connection has failed. A variant with no other
 // connection is charged with one failure per RPC.
-func (p *picker) skipFailed(ctx context.Context, req dona.Request, pick *dona.Pick, h *history) error {
+func (p *picker) skipFailed(ctx context.Context, req dona.Request, pick *client.Pick, h *history) error {
 	for turn := 0; ; turn++ {
 		at := p.connection(pick.Endpoint.Address)
 		if at == nil || !at.failed.Load() {
@@ -191,7 +192,7 @@ func (p *picker) reportExhaustion(ctx context.Context, h *history, cause error) 
 
 // connected returns the pick's connection if it is ready. Otherwise it moves the pick
 // to a ready endpoint of the same variant, or returns nil.
-func (p *picker) connected(ctx context.Context, req dona.Request, pick *dona.Pick) *connection {
+func (p *picker) connected(ctx context.Context, req dona.Request, pick *client.Pick) *connection {
 	if at := p.connection(pick.Endpoint.Address); at == nil || at.ready.Load() {
 		return at // nil: the snapshot is newer than this picker, and another picker will follow
 	}
@@ -215,7 +216,7 @@ func (p *picker) connected(ctx context.Context, req dona.Request, pick *dona.Pic
 
 // park tracks a call that waits for its connection, continuing an earlier wait for
 // the same variant.
-func (p *picker) park(ctx context.Context, pick *dona.Pick, c *call) {
+func (p *picker) park(ctx context.Context, pick *client.Pick, c *call) {
 	if c != nil && c.Variant == pick.Endpoint.Variant {
 		c.pick = *pick
 	} else {

@@ -8,13 +8,14 @@ import (
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/serviceconfig"
 
+	"github.com/dodona-project/dodona/internal/client"
 	"github.com/dodona-project/dodona/internal/client/inflight"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
 // route is what the calls of one connection are decided by.
 type route struct {
-	service *dona.Service
+	service *client.Service
 	config  Config
 	calls   *inflight.Set
 	rpcs    histories
@@ -69,7 +70,7 @@ func (w *watcher) tell() {
 		return
 	}
 	refused := map[string]func(){}
-	for _, r := range inflight.LastResorts(w.route.service) {
+	for _, r := range w.route.service.LastResorts() {
 		endpoints, refused[r.Endpoint.ID] = append(endpoints, r.Endpoint), r.Refused
 	}
 	// The state has no addresses. Another balancer would call them without any rule, and with

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/tap"
 
+	"github.com/dodona-project/dodona/internal/client"
 	"github.com/dodona-project/dodona/internal/client/mtls"
 	"github.com/dodona-project/dodona/internal/protocol"
 	"github.com/dodona-project/dodona/sdk/dona"
@@ -29,8 +30,8 @@ import (
 //
 // It replaces grpc.Creds, and returns an error for grpc.InTapHandle, which it uses itself. Start the
 // server with its method Serve: ServeHTTP has no mTLS, so its calls get PERMISSION_DENIED.
-func NewServer(client *dona.Client, config dona.ServerConfig, opts ...grpc.ServerOption) (*grpc.Server, error) {
-	server, err := mtls.ServerOf(client, mtls.ServerConfig(config))
+func NewServer(c *dona.Client, config dona.ServerConfig, opts ...grpc.ServerOption) (*grpc.Server, error) {
+	server, err := (*client.Client)(c).NewServer(mtls.ServerConfig(config))
 	if err != nil {
 		return nil, err
 	}

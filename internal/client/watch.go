@@ -1,0 +1,405 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/internal/client/hosts"
+	"github.com/dodona-project/dodona/internal/client/inflight"
+	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/routing/mirror"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/decide"
+	"github.com/dodona-project/dodona/sdk/dona/digest"
+)
+
+// firstFrame bounds how long a host may take to answer a watch.
+const firstFrame = 10 * time.Second
+
+// held is the newest snapshot that was applied.
+type held struct {
+	snapshot *mirror.Snapshot // nil = none
+	program  *decide.Program
+	where    string // a host, or a file
+	fromDisk bool
+	// provisional is set for a snapshot from the default cache. Any host's snapshot replaces it,
+	// because the cluster may have been recreated with the same CA.
+	provisional bool
+}
+
+func (h *held) version() uint64 {
+	if h.snapshot == nil {
+		return 0
+	}
+	return h.snapshot.Version()
+}
+
+// isOtherView reports whether a host's snapshot of the held version may differ from the held one,
+// because that was made for another caller or for another place.
+func (h *held) isOtherView(next *mirror.Snapshot) bool {
+	return h.fromDisk || !proto.Equal(h.snapshot.Config().GetBoundaries(), next.Config().GetBoundaries())
+}
+
+// base returns the snapshot on which hosts must build, or nil.
+func (h *held) base() *mirror.Snapshot {
+	if h.provisional {
+		return nil
+	}
+	return h.snapshot
+}
+
+var (
+	// errFull asks for the whole snapshot again, whatever is held.
+	errFull = errors.New("snapshot is corrupt")
+	// errSilent says that a host took a stream, or a report, and did not answer in time.
+	errSilent = fmt.Errorf("no response within %v", firstFrame)
+	// errBehind says that a host has an older snapshot than is held.
+	errBehind = errors.New("this host is behind, or its data was lost or restored from a backup")
+	// errRenamed ends a stream under a name that reports no longer carry: a host
+	// counts what is reported of a version for the watch of the same name.
+	errRenamed = errors.New("the client's reporter ID changed")
+)
+
+// watch keeps the snapshot up to date until ctx ends.
+func (s *Service) watch(ctx context.Context) {
+	if s.client.cache.enabled() {
+		s.client.work.Go(func() { s.keep(ctx) })
+	}
+	s.client.startWatch(ctx, s)
+}
+
+func (s *Service) follow(ctx context.Context, h *host, start *startup) {
+	reconnect := s.client.newReconnector()
+	full := false
+	for h != nil {
+		start.try(h)
+		err := s.stream(ctx, h, start, full, func() {
+			reconnect.applied()
+			s.client.note(h, nil)
+			full = false
+		})
+		if ctx.Err() != nil {
+			return
+		}
+		if errors.Is(err, errRenamed) {
+			continue // nothing is wrong with the host
+		}
+		s.client.note(h, err)
+		if storeProblem(err) || protocol.ReasonOf(err) == protocol.StaleCertificate {
+			reconnect.retry.Applied() // the host is up, so keep polling it for the end of the problem
+		}
+		full = errors.Is(err, errFull) || full && !errors.Is(err, errBehind)
+		// A host that sent damage is there and can send the whole snapshot soon.
+		delay := reconnect.retry.Next(full || s.client.another(h))
+		if isDenial(err) {
+			start.end()
+		}
+		start.Lock()
+		start.hostFailed(h, err)
+		s.calls.Starting.Store(s.client.cache.enabled() && start.ended.Err() == nil)
+		s.lost(fmt.Errorf("host %s: %w", h.address, err))
+		start.Unlock()
+		if isDenial(err) {
+			s.deny(err)
+		}
+		if s.denial.Load() != nil {
+			delay = min(delay, redialDelay()) // calls fail until the watch learns that access is back
+		}
+		s.client.opts.Log.Info("watch ended", "service", s.name, "host", h.address, "error", err)
+		h = reconnect.wait(ctx, h, err, delay)
+	}
+}
+
+func (s *Service) watchRequest(clientID string) *donav1.WatchConfigRequest {
+	return &donav1.WatchConfigRequest{
+		Service:       s.name,
+		ClientId:      clientID,
+		ListenerId:    s.client.listener.String(),
+		CallerService: s.client.opts.CallerService,
+		CallerRegion:  s.client.opts.CallerRegion,
+		DigestFormat:  digest.Format,
+		AcceptDelta:   true,
+
+		SupportsPreviews: true,
+		SendsAccount:     true,
+	}
+}
+
+func (s *Service) probe(ctx context.Context, h *host) (apply func(), err error) {
+	api, err := s.client.api(ctx, h)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	id, _ := s.client.reporter.ID()
+	stream, err := api.WatchConfig(ctx, s.watchRequest(id))
+	if err != nil {
+		return nil, err
+	}
+	frame, err := stream.Recv()
+	switch {
+	case isDenial(err):
+		return func() { s.deny(err) }, nil
+	case err != nil:
+		return nil, err
+	case cachedOnly(stream):
+		return func() { s.takeStale(frame, h) }, errNoStore
+	}
+	return func() { _, _ = s.take(frame, h) }, nil // the watch moves to h, and reports an invalid frame
+}
+
+// takeStale uses a frame from a host without a store if it is valid and not older than the held
+// snapshot. Such a host cannot know whether a denial has ended.
+func (s *Service) takeStale(frame *donav1.ConfigSnapshot, h *host) {
+	isNews := frame.GetForm() != donav1.ConfigSnapshot_FORM_UNCHANGED && frame.GetVersion() >= s.held.version()
+	if !isNews || s.denial.Load() != nil {
+		return
+	}
+	if used, _ := s.take(frame, h); used {
+		s.lost(fmt.Errorf("host %s: %w", h.address, errNoStore))
+	}
+}
+
+// stream runs one watch until it ends and calls applied for each frame that was
+// good.
+func (s *Service) stream(ctx context.Context, h *host, start *startup, full bool, applied func()) error {
+	api, err := s.client.api(ctx, h)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	late := time.AfterFunc(firstFrame, func() { cancel(errSilent) })
+	defer late.Stop()
+	patience := time.AfterFunc(hosts.Never, func() { cancel(errBehind) })
+	defer patience.Stop()
+	leave := s.client.stay(h, cancel)
+	defer leave()
+
+	id, named := s.client.reporter.ID()
+	stay := context.AfterFunc(named, func() { cancel(errRenamed) })
+	defer stay()
+	req := s.watchRequest(id)
+	start.Lock()
+	have := s.held.base()
+	s.received = nil
+	start.Unlock()
+	if have != nil && have.Version() > 0 && !full {
+		sum := have.Checksum()
+		req.LastVersion, req.LastChecksum = have.Version(), sum[:]
+	}
+	behind := false
+	stream, err := api.WatchConfig(ctx, req)
+	for err == nil {
+		var frame *donav1.ConfigSnapshot
+		if frame, err = stream.Recv(); err != nil {
+			break
+		}
+		late.Stop()
+		if cachedOnly(stream) {
+			apply := func() { s.takeStale(frame, h) }
+			if !start.postpone(h, apply) {
+				apply()
+			}
+			return errNoStore
+		}
+		start.end()
+		if err = ctx.Err(); err != nil { // another host may have responded first
+			break
+		}
+		used, err := s.take(frame, h)
+		switch {
+		case errors.Is(err, errBehind) && behind:
+		case errors.Is(err, errBehind):
+			s.reject(frame.GetVersion(), h, err)
+			if req.LastVersion != s.held.version() || s.client.another(h) {
+				return err
+			}
+			// It was told what we hold, and may catch up before another one is there.
+			s.lost(fmt.Errorf("host %s: %w", h.address, err))
+			behind = true
+			patience.Reset(s.client.health.Another(h.place, time.Now()))
+		case err != nil:
+			s.reject(frame.GetVersion(), h, err)
+			return err
+		case used:
+			patience.Stop()
+			behind = false
+			applied()
+		}
+	}
+	if errors.Is(err, io.EOF) {
+		return errors.New("the host closed the stream")
+	}
+	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) {
+		return cause
+	}
+	return err
+}
+
+// reject says that a snapshot is not used, and why.
+func (s *Service) reject(version uint64, h *host, err error) {
+	s.client.reporter.Rejected(s.name, version, err.Error())
+	s.client.opts.Log.Error("snapshot rejected", "service", s.name, "version", version, "host", h.address, "error", err)
+}
+
+// take takes in one frame and reports whether it is in use. An error says why the
+// stream is of no use, with errBehind perhaps for now. A snapshot that this client
+// cannot decide by is rejected without one, as the next version may be fine.
+//
+// What a stream sent is kept apart from what is held: deltas build on the former,
+// so nothing is ever made of the frames of two hosts, and the latter is replaced
+// only by something newer.
+func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error) {
+	version := f.GetVersion()
+	have := s.held.base()
+	if f.GetForm() == donav1.ConfigSnapshot_FORM_UNCHANGED {
+		if have == nil || version != have.Version() || len(f.GetChecksum()) > 0 && !bytes.Equal(f.GetChecksum(), have.Config().GetChecksum()) {
+			return false, fmt.Errorf("%w: version %d is marked unchanged, but the current version is %d", errFull, version, s.held.version())
+		}
+		newlyExempt := f.GetBoundaries().GetExempt() && !have.Config().GetBoundaries().GetExempt()
+		if sameOutsideChecksum(f, have.Config()) && !newlyExempt {
+			s.received = have
+			s.signer.SetKey(f.GetCookieKey())
+			s.use(s.held.program, h)
+			return true, nil
+		}
+		full := withLastResort(have.Config(), f.GetLastResort())
+		full.UpstreamTimeoutMs, full.Rehearsal = f.GetUpstreamTimeoutMs(), f.GetRehearsal()
+		full.Preview, full.RouteWatch = f.GetPreview(), f.GetRouteWatch()
+		full.CallerRegion = f.GetCallerRegion()
+		if newlyExempt {
+			full.Boundaries = f.GetBoundaries()
+		}
+		s.signer.SetKey(f.GetCookieKey())
+		f = full
+	}
+	next, err := s.receive(f)
+	if err != nil {
+		return false, err
+	}
+	// What was received is what the next delta builds on, used here or not.
+	s.received = next
+	if have != nil && version < have.Version() {
+		return false, fmt.Errorf("version %d is lower than %d from %s: %w", version, have.Version(), s.held.where, errBehind)
+	}
+	sameVersion := have != nil && version == have.Version() && version > 0
+	if sameVersion && !s.held.isOtherView(next) {
+		if next.Checksum() != have.Checksum() {
+			return false, fmt.Errorf("version %d has checksum %x, but the copy from %s has %x: two hosts disagree about one version",
+				version, next.Checksum(), s.held.where, have.Checksum())
+		}
+		if sameOutsideChecksum(next.Config(), have.Config()) {
+			s.received = have // the same: one copy is enough
+			s.signer.SetKey(next.Config().GetCookieKey())
+			s.use(s.held.program, h)
+			return true, nil
+		}
+	}
+	program, err := s.compile(next.Config())
+	if err != nil {
+		err = fmt.Errorf("version %d: %w", version, err)
+		s.reject(version, h, err)
+		s.problem(h, err)
+		return false, nil
+	}
+	previous := s.held
+	s.held = held{snapshot: next, program: program, where: "host " + h.address}
+	s.signer.SetKey(next.Config().GetCookieKey())
+	s.saveSoon() // first, because the client may be closed as soon as the snapshot is in use
+	s.use(program, h)
+	if previous.snapshot != nil && !sameRules(previous.snapshot.Config(), next.Config()) {
+		s.flush() // or a crash would bring the previous rules back
+	}
+	return true, nil
+}
+
+func hasRules(s *donav1.ConfigSnapshot) bool {
+	confined := s.GetBoundaries() != nil && !s.GetBoundaries().GetExempt()
+	return confined || len(s.GetResidency().GetAllowedRegions()) > 0
+}
+
+func sameRules(a, b *donav1.ConfigSnapshot) bool {
+	return proto.Equal(a.GetBoundaries(), b.GetBoundaries()) && proto.Equal(a.GetResidency(), b.GetResidency())
+}
+
+// sameOutsideChecksum compares the fields in which hosts of different releases can disagree
+// about one version.
+func sameOutsideChecksum(a, b *donav1.ConfigSnapshot) bool {
+	sameForIngress := a.GetUpstreamTimeoutMs() == b.GetUpstreamTimeoutMs() && proto.Equal(a.GetRehearsal(), b.GetRehearsal())
+	sameForRollout := proto.Equal(a.GetPreview(), b.GetPreview()) && proto.Equal(a.GetRouteWatch(), b.GetRouteWatch())
+	sameChoice := a.GetCallerRegion() == b.GetCallerRegion() && proto.Equal(a.GetLastResort(), b.GetLastResort())
+	return sameForIngress && sameForRollout && sameChoice
+}
+
+// compile prepares a snapshot for this caller. Only the watch calls it.
+func (s *Service) compile(config *donav1.ConfigSnapshot) (*decide.Program, error) {
+	p, err := decide.CompileFor(config, &s.loads, decide.Caller{Region: s.client.opts.CallerRegion, Zone: s.client.opts.CallerZone})
+	if err == nil {
+		s.client.reporter.Track(p)
+	}
+	return p, err
+}
+
+// receive makes the snapshot that a frame leads to on this stream, verified. An
+// error with errFull says that the frame is damaged or does not fit.
+func (s *Service) receive(f *donav1.ConfigSnapshot) (next *mirror.Snapshot, err error) {
+	switch f.GetForm() {
+	case donav1.ConfigSnapshot_FORM_DELTA:
+		if s.received == nil {
+			return nil, fmt.Errorf("%w: delta to version %d is the first frame", errFull, f.GetVersion())
+		}
+		next, err = s.received.Apply(f)
+	case donav1.ConfigSnapshot_FORM_UNSPECIFIED, donav1.ConfigSnapshot_FORM_FULL:
+		if f.GetService() != s.name {
+			return nil, fmt.Errorf("snapshot is for service %.80q, expected %s", f.GetService(), s.name)
+		}
+		next, err = mirror.Full(f)
+	default:
+		err = fmt.Errorf("unsupported snapshot form %s", f.GetForm())
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", errFull, err)
+	}
+	return next, nil
+}
+
+// use decides by what is held from now on, as a host holds it too.
+func (s *Service) use(program *decide.Program, h *host) {
+	s.changed.Store(&watchStatus{host: h.address})
+	s.apply(program)
+	s.admit()
+	s.tell()
+	s.open()
+}
+
+// problem notes a snapshot that was refused on a stream that goes on.
+func (s *Service) problem(h *host, err error) {
+	now := *s.changed.Load()
+	now.host, now.problem = h.address, err
+	s.changed.Store(&now)
+}
+
+// lost notes that no host confirms the snapshot any more.
+func (s *Service) lost(err error) {
+	now := *s.changed.Load()
+	now.host, now.problem = "", err
+	if st := s.current.Load(); st != nil && !st.stale {
+		now.staleSince = time.Now()
+		if errors.Is(err, errSilent) || inflight.PacketsLost(err) {
+			s.calls.Returns.CutOff()
+		}
+		s.useStale()
+	}
+	s.changed.Store(&now)
+	s.tell()
+}
+
+func (s *Service) open() { s.readyOnce.Do(func() { close(s.ready) }) }
