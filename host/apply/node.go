@@ -35,8 +35,9 @@ func stringNode(s string) *yaml.Node {
 }
 
 // invisible reports whether a character could hide or reorder text on a reviewer's screen.
+// U+FFFD counts too, because a file may contain it only as an escape.
 func invisible(r rune) bool {
-	return !unicode.IsPrint(r) || unicode.Is(unicode.Other_Default_Ignorable_Code_Point, r)
+	return !unicode.IsPrint(r) || r == unicode.ReplacementChar || unicode.Is(unicode.Other_Default_Ignorable_Code_Point, r)
 }
 
 // escapeInvisible escapes what the YAML encoder does not, such as bidirectional controls.

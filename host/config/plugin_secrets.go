@@ -1,7 +1,6 @@
 package config
 
 import (
-	"bytes"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -57,8 +56,6 @@ func (s Secret) Resolve() (string, error) {
 			return "", err
 		case value == "":
 			return "", fmt.Errorf("%s is empty", s.File)
-		case bytes.IndexByte(data, 0) >= 0 || strings.ToValidUTF8(value, "") != value:
-			return "", fmt.Errorf("%s is not UTF-8 text", s.File)
 		}
 		return value, nil
 	}

@@ -62,7 +62,7 @@ func (p *Pool) lookUp(tx store.ReadTx) (*published, error) {
 		}
 	}
 	if next.written == nil {
-		if next.written, err = poolconfig.Parse(documentName, state.Yaml); err != nil {
+		if next.written, err = poolconfig.ParseStored(documentName, state.Yaml); err != nil {
 			return nil, fmt.Errorf("pool: cannot parse the published configuration: %w", err)
 		}
 	}

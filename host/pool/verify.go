@@ -59,7 +59,7 @@ func Verify(tx store.ReadTx) (records int, problems []string, err error) {
 	v := newVerifier(tx)
 	state := new(statev1.PoolConfig)
 	if v.read(configKey, state) && state.Yaml != "" {
-		if have, err := poolconfig.Parse(documentName, state.Yaml); err != nil {
+		if have, err := poolconfig.ParseStored(documentName, state.Yaml); err != nil {
 			v.problem("record %s: cannot parse the published configuration: %v", configKey, err)
 		} else {
 			for _, r := range have.Routings {

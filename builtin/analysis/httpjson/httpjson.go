@@ -140,8 +140,7 @@ func (c Config) reply(q *donav1.AnalysisQuery, body []byte, failed error) (*plug
 		return nil, errors.New("status: " + returned + ", which is in neither status.pass nor status.breach")
 	}
 	var doc any
-	text, err := textfile.Decode(body)
-	isJSON := err == nil && json.Unmarshal(text, &doc) == nil
+	isJSON := json.Unmarshal(textfile.DecodeUnchecked(body), &doc) == nil
 	switch {
 	case failed != nil:
 		return nil, fetch.WithCause(failed, message(doc), body)

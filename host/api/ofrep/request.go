@@ -35,8 +35,8 @@ func (q *Query) selectKeys(all []string) []string {
 // parseRequest converts an evaluation context as package donaof does.
 func parseRequest(body []byte) (req decide.Request, failure *Result) {
 	var fields map[string]json.RawMessage
-	body, err := textfile.Decode(body)
-	if err != nil || len(bytes.TrimSpace(body)) > 0 && json.Unmarshal(body, &fields) != nil {
+	body = textfile.DecodeUnchecked(body) // an attribute may contain any character
+	if len(bytes.TrimSpace(body)) > 0 && json.Unmarshal(body, &fields) != nil {
 		return req, &Result{ErrorCode: parseError, ErrorDetails: "the request body must be a JSON object in UTF-8"}
 	}
 	var context map[string]any

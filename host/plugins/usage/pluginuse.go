@@ -154,7 +154,7 @@ func (f *finder) pool(tx store.ReadTx) error {
 	if version, err := store.Load(tx, "pool/config", &state); err != nil || version == 0 {
 		return err
 	}
-	config, err := poolconfig.Parse("pool configuration", state.Yaml)
+	config, err := poolconfig.ParseStored("pool configuration", state.Yaml)
 	if err != nil {
 		return err
 	}

@@ -36,12 +36,17 @@ var (
 
 // Parse reads a document and checks it. name stands for it in problems, as a
 // file's name does. The error is a *strict.Error with everything that is wrong.
-func Parse(name, text string) (*Config, error) {
+func Parse(name, text string) (*Config, error) { return parse(name, text, strict.Read) }
+
+// ParseStored is Parse for a published document, which stays readable if it contains U+FFFD.
+func ParseStored(name, text string) (*Config, error) { return parse(name, text, strict.ReadStored) }
+
+func parse(name, text string, read func(string, []byte, func(strict.Value)) error) (*Config, error) {
 	p := parser{config: &Config{Allocation: Allocation{
 		SafetyMargin: DefaultSafetyMargin, SnapshotValidity: DefaultSnapshotValidity,
 		SessionTTL: DefaultSessionTTL, MaxStaleAge: DefaultMaxStaleAge,
 	}}}
-	if err := strict.Read(name, []byte(text), p.document); err != nil {
+	if err := read(name, []byte(text), p.document); err != nil {
 		return nil, err
 	}
 	return p.config, nil

@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/dodona-project/dodona/internal/text/jsonpath"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 
@@ -40,7 +41,7 @@ func (r *Reader) parsePaths() (err error) {
 // errors quote the input.
 func decodeJSON(data []byte) (any, error) {
 	if !utf8.Valid(data) {
-		return nil, errEncoding
+		return nil, textfile.ErrEncoding
 	}
 	decoder := json.NewDecoder(bytes.NewReader(data))
 	decoder.UseNumber()
@@ -88,7 +89,11 @@ func (r *Reader) addJSON(data []byte) (page Page, err error) {
 		return page, errors.New("has no array of proxies at the expected path; check source.items, and that the response is not an error")
 	}
 	page.Repeated = r.repeated(fmt.Append(nil, items))
+	hasUndecoded := bytes.ContainsFunc(data, textfile.IsUndecoded)
 	for i := 0; !page.Repeated && i < len(items) && r.advance(1); i++ {
+		if hasUndecoded && r.rejectUndecoded(fmt.Sprint(items[i])) {
+			continue
+		}
 		if keys != nil {
 			r.label = keyProtocol(keys[i])
 		}

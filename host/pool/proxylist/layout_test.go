@@ -8,7 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
-	"unicode/utf8"
+
+	"github.com/dodona-project/dodona/internal/text/textfile"
 )
 
 // describe parses a list and returns every value, then the rejections.
@@ -158,7 +159,7 @@ func FuzzCSV(f *testing.F) {
 		f.Add(password)
 	}
 	f.Fuzz(func(t *testing.T, password string) {
-		if password += "x"; len(password) > 255 || !utf8.ValidString(password) || strings.ContainsFunc(password, func(r rune) bool { return !strconv.IsPrint(r) }) {
+		if password += "x"; len(password) > 255 || textfile.Check(password) != nil || strings.ContainsFunc(password, func(r rune) bool { return !strconv.IsPrint(r) }) {
 			return
 		}
 		for _, comma := range ",;\t|" {

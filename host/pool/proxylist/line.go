@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/dodona-project/dodona/host/pool/secret"
+	"github.com/dodona-project/dodona/internal/text/textfile"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 )
@@ -24,7 +25,6 @@ var (
 	errScheme      = errors.New("has an unsupported scheme (expected http, https, socks5, socks5h, socks4 or socks4a)")
 	errAmbiguous   = errors.New("has an ambiguous field order; " + templateHint)
 	errCredentials = errors.New("has credentials: use secretRef, or a file or http source")
-	errEncoding    = errors.New("is not valid UTF-8; save the list as UTF-8")
 
 	schemes = map[string]controlplanev1.Proxy_Protocol{
 		"http": controlplanev1.Proxy_PROTOCOL_HTTP, "https": controlplanev1.Proxy_PROTOCOL_HTTPS,
@@ -77,7 +77,7 @@ func tooLong(line string) error {
 func parsePlain(line string) (e Entry, err error) {
 	switch {
 	case !utf8.ValidString(line):
-		return e, errEncoding
+		return e, textfile.ErrEncoding
 	case strings.ContainsFunc(line, func(r rune) bool { return r <= ' ' || r == 0x7f }):
 		return e, errors.New("contains whitespace or a control character (expected " + spellings + ")")
 	}

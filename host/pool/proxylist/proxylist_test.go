@@ -200,8 +200,7 @@ func FuzzParse(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, list string, inline bool) {
 		entries, rejected := Parse(list, Options{Protocol: controlplanev1.Proxy_PROTOCOL_HTTP, Inline: inline, Allow: []target.Class{target.Loopback}})
-		decoded, _ := textfile.Decode([]byte(list))
-		list = string(decoded)
+		list = string(textfile.DecodeUnchecked([]byte(list)))
 		lines := 1 + strings.Count(list, "\n")
 		if jsonStart.MatchString(list) {
 			lines = len(list) // items

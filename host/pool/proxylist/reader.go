@@ -81,9 +81,7 @@ func (r *Reader) Add(data []byte) (page Page, err error) {
 	if archive.Match(data) {
 		return page, errors.New("is a spreadsheet or compressed file; export it as CSV or text")
 	}
-	if data, err = textfile.Decode(data); err != nil {
-		return page, err
-	}
+	data = textfile.DecodeUnchecked(data)
 	before := r.count()
 	if r.isJSON = r.isJSON || jsonStart.Match(data); r.isJSON {
 		page, err = r.addJSON(data)
@@ -116,6 +114,7 @@ func (r *Reader) advance(n int) bool {
 func (r *Reader) addLines(lines []string) {
 	for i := 0; i < len(lines) && r.advance(1); i++ {
 		if r.skipHeading(lines[i]) {
+			r.rejectUndecoded(lines[i]) // a header still names the other columns
 			continue
 		}
 		if r.header == nil || !strings.Contains(lines[i], r.header.delimiter) {
@@ -127,10 +126,20 @@ func (r *Reader) addLines(lines []string) {
 	}
 }
 
+// rejectUndecoded rejects the current line or item if its text is in another encoding, and
+// reports whether it did.
+func (r *Reader) rejectUndecoded(text string) bool {
+	err := textfile.Check(text)
+	if err != nil {
+		r.add(Entry{}, err)
+	}
+	return err != nil
+}
+
 // addLine reads a line that is not under a header row.
 func (r *Reader) addLine(raw string) {
 	line := textfile.StripComment(raw)
-	if line == "" {
+	if r.rejectUndecoded(raw) || line == "" {
 		return
 	}
 	proxies := r.splitProxies(line)

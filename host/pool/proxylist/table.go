@@ -128,15 +128,16 @@ func (r *Reader) addRow(lines []string) (extra int) {
 			extra = n
 		}
 	}
-	if err != nil {
-		r.add(Entry{}, err)
-		return 0
+	var e Entry
+	if err == nil {
+		e, err = r.parseRow(cells)
 	}
-	e, err := r.parseRow(cells)
 	if err != nil && extra > 0 { // a stray quotation mark must not hide the next rows
 		extra, err = 0, errQuote
 	}
-	r.add(e, err)
+	if !r.rejectUndecoded(strings.Join(lines[:extra+1], "\n")) {
+		r.add(e, err)
+	}
 	return extra
 }
 

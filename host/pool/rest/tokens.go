@@ -130,14 +130,15 @@ func (t *Tokens) read(info os.FileInfo) error {
 // parseTokens reads lines of name:sha256-hex; comments and blank lines are nothing.
 // The errors, all of them, name lines and quote nothing.
 func parseTokens(text []byte) (all []token, err error) {
-	if text, err = textfile.Decode(text); err != nil {
-		return nil, err
-	}
 	var wrong []error
 	names, digests := map[string]int{}, map[[sha256.Size]byte]int{}
-	for i, line := range bytes.Split(text, []byte("\n")) {
+	for i, line := range bytes.Split(textfile.DecodeUnchecked(text), []byte("\n")) {
 		refuse := func(format string, args ...any) {
 			wrong = append(wrong, fmt.Errorf("line %d: %s", i+1, fmt.Sprintf(format, args...)))
+		}
+		if err := textfile.Check(string(line)); err != nil {
+			refuse("%v", err)
+			continue
 		}
 		s := textfile.StripComment(string(line))
 		if s == "" {

@@ -83,8 +83,19 @@ func Load(name string) ([]byte, error) {
 // problems, as a file's name does. The error is an *Error or nil; after an
 // error, what document has filled in means nothing.
 func Read(name string, text []byte, document func(root Value)) error {
+	return read(name, text, document, yamldoc.Parse)
+}
+
+// ReadStored is Read for a document that a host has already accepted; see yamldoc.ParseStored.
+func ReadStored(name string, text []byte, document func(root Value)) error {
+	return read(name, text, document, yamldoc.ParseStored)
+}
+
+type parser func([]byte) (*yaml.Node, *yamldoc.Problem)
+
+func read(name string, text []byte, document func(root Value), parse parser) error {
 	r := &reader{name: name}
-	if root, ok := r.parse(text); ok {
+	if root, ok := r.parse(text, parse); ok {
 		document(root)
 	}
 	if len(r.problems) > 0 {
@@ -108,12 +119,12 @@ func (r *reader) add(line, col int, key, format string, args ...any) {
 	})
 }
 
-func (r *reader) parse(text []byte) (root Value, ok bool) {
+func (r *reader) parse(text []byte, parse parser) (root Value, ok bool) {
 	if len(text) > MaxBytes {
 		r.add(1, 1, "", "is too large: %d bytes, maximum %d", len(text), MaxBytes)
 		return root, false
 	}
-	node, problem := yamldoc.Parse(text)
+	node, problem := parse(text)
 	switch {
 	case problem != nil:
 		r.add(problem.Line, problem.Column, "", "%s", problem.Text)

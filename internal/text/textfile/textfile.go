@@ -4,37 +4,53 @@ package textfile
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"strings"
 	"unicode"
-	"unicode/utf16"
 	"unicode/utf8"
+
+	xunicode "golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
-var errUTF16 = errors.New("is truncated or invalid UTF-16; save it as UTF-8")
+// ErrEncoding describes text that Check rejects. Put its subject, such as "line 3", in front.
+var ErrEncoding = errors.New("is not UTF-8 text (it has a NUL, an invalid byte or U+FFFD); save it as UTF-8, or as UTF-16 with a byte order mark")
 
-// Decode converts UTF-8 or UTF-16 to UTF-8 with LF line endings and no byte order mark.
-// Invalid UTF-8 is left in place, so that a parser can reject only the affected line.
-// Put the file's name in front of the error.
+// Decode is DecodeUnchecked for text that is unusable if one line is. It reports the first line
+// that Check rejects. Put the file's name in front of the error.
 func Decode(data []byte) ([]byte, error) {
-	if bytes.HasPrefix(data, []byte("\xff\xfe\x00\x00")) || bytes.HasPrefix(data, []byte("\x00\x00\xfe\xff")) {
-		return nil, errors.New("is UTF-32; save it as UTF-8")
+	text := DecodeUnchecked(data)
+	if i := bytes.IndexFunc(text, IsUndecoded); i >= 0 {
+		return nil, fmt.Errorf("line %d %w", 1+bytes.Count(text[:i], []byte("\n")), ErrEncoding)
 	}
-	if order := utf16Order(data); order != nil {
-		var err error
-		if data, err = fromUTF16(data, order); err != nil {
-			return nil, err
-		}
+	return text, nil
+}
+
+// DecodeUnchecked converts UTF-8, or UTF-16 with a byte order mark, to UTF-8 with LF line endings
+// and no mark. It keeps invalid UTF-8 and replaces invalid UTF-16 with U+FFFD, so a reader of
+// files must Check each line.
+func DecodeUnchecked(data []byte) []byte {
+	text, _, _ := transform.Bytes(xunicode.BOMOverride(transform.Nop), data) // these decoders do not fail
+	text = bytes.TrimLeft(text, "\ufeff")
+	if bytes.IndexByte(text, '\r') >= 0 {
+		text = bytes.ReplaceAll(bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n"))
 	}
-	data = bytes.TrimLeft(data, "\ufeff")
-	if bytes.IndexByte(data, '\r') >= 0 {
-		data = bytes.ReplaceAll(bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n"))
+	return text
+}
+
+// IsUndecoded reports whether r shows that text was saved in another encoding. Using such text
+// could change a password.
+func IsUndecoded(r rune) bool { return r == 0 || r == utf8.RuneError }
+
+// Check returns ErrEncoding if a line has a NUL, invalid UTF-8 or a replacement character.
+func Check(line string) error {
+	if strings.ContainsFunc(line, IsUndecoded) {
+		return ErrEncoding
 	}
-	return data, nil
+	return nil
 }
 
 // maxBytes is far more than any key, token or certificate bundle needs.
@@ -64,38 +80,6 @@ func Read(path string) ([]byte, error) {
 		return nil, fmt.Errorf("%s %w", path, err)
 	}
 	return data, nil
-}
-
-// utf16Order detects UTF-16 by its byte order mark or by two leading Latin-1 characters.
-func utf16Order(b []byte) binary.ByteOrder {
-	switch {
-	case bytes.HasPrefix(b, []byte("\xff\xfe")), len(b) >= 4 && b[0] != 0 && b[1] == 0 && b[2] != 0 && b[3] == 0:
-		return binary.LittleEndian
-	case bytes.HasPrefix(b, []byte("\xfe\xff")), len(b) >= 4 && b[0] == 0 && b[1] != 0 && b[2] == 0 && b[3] != 0:
-		return binary.BigEndian
-	}
-	return nil
-}
-
-// fromUTF16 fails where a lenient decoder would put U+FFFD into a password.
-func fromUTF16(data []byte, order binary.ByteOrder) ([]byte, error) {
-	if len(data)%2 != 0 {
-		return nil, errUTF16
-	}
-	out := make([]byte, 0, len(data)/2)
-	for ; len(data) > 0; data = data[2:] {
-		r := rune(order.Uint16(data))
-		if utf16.IsSurrogate(r) {
-			if data = data[2:]; len(data) == 0 {
-				return nil, errUTF16
-			}
-			if r = utf16.DecodeRune(r, rune(order.Uint16(data))); r == utf8.RuneError {
-				return nil, errUTF16
-			}
-		}
-		out = utf8.AppendRune(out, r)
-	}
-	return out, nil
 }
 
 // IsSpace reports whether r is whitespace or one of the invisible characters that come

@@ -1,6 +1,7 @@
 package textfile
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,16 +15,29 @@ func TestDecode(t *testing.T) {
 	for _, e := range []encoding.Encoding{
 		unicode.UTF8, unicode.UTF8BOM,
 		unicode.UTF16(unicode.LittleEndian, unicode.UseBOM), unicode.UTF16(unicode.BigEndian, unicode.UseBOM),
-		unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM), unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM),
 	} {
 		data, _ := e.NewEncoder().Bytes([]byte("aé \r\n😀\rb\n"))
 		if got, err := Decode(data); string(got) != "aé \n😀\nb\n" {
 			t.Errorf("%v: %q, %v", e, got, err)
 		}
 	}
-	for _, data := range []string{"\xff\xfea", "\xff\xfe\x3d\xd8", "\xff\xfe\x3d\xd8a\x00", "\xff\xfe\x00\x00a\x00\x00\x00"} {
-		if got, err := Decode([]byte(data)); err == nil {
-			t.Errorf("%q is accepted as %q", data, got)
+}
+
+func TestDecodeNamesTheLineAndTheEncoding(t *testing.T) {
+	for name, c := range map[string]struct{ data, line string }{
+		"truncated UTF-16":           {"\xff\xfea", "line 1 "},
+		"a surrogate at the end":     {"\xff\xfe\x3d\xd8", "line 1 "},
+		"a lone surrogate":           {"\xff\xfe\n\x00\x3d\xd8a\x00", "line 2 "},
+		"UTF-32":                     {"\xff\xfe\x00\x00a\x00\x00\x00", "line 1 "},
+		"UTF-16LE without a mark":    {"a\x00b\x00", "line 1 "},
+		"UTF-16BE without a mark":    {"\x00a\x00b", "line 1 "},
+		"Latin-1":                    {"a\r\nb\rs3cr\xe9t", "line 3 "},
+		"Latin-1 after a UTF-8 mark": {"\ufeffs3cr\xe9t", "line 1 "},
+		"an earlier lossy decoding":  {"a\ns3cr\ufffdt", "line 2 "},
+	} {
+		got, err := Decode([]byte(c.data))
+		if got != nil || !errors.Is(err, ErrEncoding) || err.Error() != c.line+ErrEncoding.Error() {
+			t.Errorf("%s: got %q, %v", name, got, err)
 		}
 	}
 }
@@ -39,7 +53,7 @@ func TestTrimmingKeepsPasswords(t *testing.T) {
 
 func TestReadIsBounded(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "token")
-	if err := os.WriteFile(name, []byte("text"), 0o600); err != nil {
+	if err := os.WriteFile(name, []byte(strings.Repeat("a", maxBytes)), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for _, size := range []int64{maxBytes, maxBytes + 1, 2 << 30} {

@@ -30,7 +30,15 @@ type Problem struct {
 // none. The tree has no aliases. It may share nodes, so do not modify it. Top-level keys
 // that start with "x-" and define an anchor are omitted.
 func Parse(data []byte) (*yaml.Node, *Problem) {
-	docs, problem := ParseAll(data, NewBudget())
+	return onlyDocument(ParseAll(data, NewBudget()))
+}
+
+// ParseStored is Parse for a document that a host has already accepted, which may contain U+FFFD.
+func ParseStored(data []byte) (*yaml.Node, *Problem) {
+	return onlyDocument(parseText(textfile.DecodeUnchecked(data), NewBudget()))
+}
+
+func onlyDocument(docs []*yaml.Node, problem *Problem) (*yaml.Node, *Problem) {
 	switch len(docs) {
 	case 0:
 		return nil, problem
@@ -42,10 +50,14 @@ func Parse(data []byte) (*yaml.Node, *Problem) {
 
 // ParseAll is Parse for a file that may have several documents.
 func ParseAll(data []byte, budget *Budget) ([]*yaml.Node, *Problem) {
-	text, err := textfile.Decode(data)
-	if err != nil {
-		return nil, &Problem{1, 1, err.Error()}
+	text := textfile.DecodeUnchecked(data)
+	if i := bytes.IndexFunc(text, textfile.IsUndecoded); i >= 0 {
+		return nil, encodingProblem(text[:i])
 	}
+	return parseText(text, budget)
+}
+
+func parseText(text []byte, budget *Budget) ([]*yaml.Node, *Problem) {
 	text = fromJSON(text)
 	docs, err := documents(text)
 	if err != nil {
@@ -65,6 +77,13 @@ func ParseAll(data []byte, budget *Budget) ([]*yaml.Node, *Problem) {
 func IsNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!null" }
 
 func problemAt(n *yaml.Node, text string) *Problem { return &Problem{n.Line, n.Column, text} }
+
+// encodingProblem reports the character that follows the valid text.
+func encodingProblem(valid []byte) *Problem {
+	line := 1 + bytes.Count(valid, []byte("\n"))
+	column := 1 + utf8.RuneCount(valid[bytes.LastIndexByte(valid, '\n')+1:])
+	return &Problem{line, column, "is not valid YAML: invalid UTF-8, NUL or U+FFFD; save the file as UTF-8, or as UTF-16 with a byte order mark"}
+}
 
 // documents returns the roots of the documents that are not empty.
 func documents(text []byte) (roots []*yaml.Node, err error) {
@@ -103,14 +122,12 @@ func syntaxProblem(text []byte, err error) *Problem {
 	if number == 0 || misplaced.MatchString(reason) {
 		number = sort.Search(len(lines), func(n int) bool {
 			_, partial := documents(bytes.Join(lines[:n], nil))
-			return partial != nil && (partial.Error() == err.Error() || strings.Contains(partial.Error(), "UTF-8"))
+			return partial != nil && partial.Error() == err.Error()
 		})
 	}
 	number = min(max(number, 1), len(lines))
 	line, offset := lines[number-1], 0
 	switch {
-	case !utf8.Valid(line):
-		offset, reason = bytes.IndexRune(line, utf8.RuneError), "invalid UTF-8; save the file as UTF-8"
 	case strings.HasPrefix(reason, "unknown anchor"): // the name may be an unquoted password
 		offset, reason = bytes.IndexByte(line, '*'), "unknown anchor; define it first, or quote a value that starts with *"
 	case strings.HasPrefix(reason, "control characters"):

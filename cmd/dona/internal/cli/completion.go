@@ -305,7 +305,7 @@ func upstreamNames(a *cliapp.App) completer {
 func routingNames(a *cliapp.App) completer {
 	return fromHost(a, func(c *cliapp.Conn) (names []string) {
 		reply, _ := cliapp.Call(c, "configuration", c.Pool.GetConfig, &controlplanev1.GetConfigRequest{})
-		config, err := poolconfig.Parse("published", reply.GetYaml())
+		config, err := poolconfig.ParseStored("published", reply.GetYaml())
 		if err != nil {
 			return nil
 		}

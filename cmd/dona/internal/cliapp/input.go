@@ -30,16 +30,29 @@ func (a *App) ReadPluginConfig(flag, text string) (*structpb.Struct, error) {
 	return &config, nil
 }
 
-// maxInput is the default size limit of a file or stdin.
-const maxInput = 1 << 20
+// MaxInput is the default size limit of a file or stdin.
+const MaxInput = 1 << 20
 
-// ReadInput decodes a text file, or stdin for "-", up to maxInput.
+// ReadInput decodes a text file, or stdin for "-", up to MaxInput.
 func (a *App) ReadInput(name string) ([]byte, error) {
-	return a.ReadInputUpTo(name, maxInput)
+	raw, err := a.readRaw(name, MaxInput)
+	if err != nil {
+		return nil, err
+	}
+	text, err := textfile.Decode(raw)
+	if err != nil {
+		return nil, fmt.Errorf("%s %w", name, err)
+	}
+	return text, nil
 }
 
-// ReadInputUpTo is ReadInput with another size limit.
-func (a *App) ReadInputUpTo(name string, limit int) ([]byte, error) {
+// ReadUnchecked is ReadInput for a parser that itself reports the lines in another encoding.
+func (a *App) ReadUnchecked(name string, limit int) ([]byte, error) {
+	raw, err := a.readRaw(name, limit)
+	return textfile.DecodeUnchecked(raw), err
+}
+
+func (a *App) readRaw(name string, limit int) ([]byte, error) {
 	in := a.Stdin
 	if name != "-" {
 		f, err := os.Open(name)
@@ -55,9 +68,6 @@ func (a *App) ReadInputUpTo(name string, limit int) ([]byte, error) {
 	}
 	if len(raw) > limit {
 		return nil, fmt.Errorf("%s is too long: the limit is %d bytes", name, limit)
-	}
-	if raw, err = textfile.Decode(raw); err != nil {
-		return nil, fmt.Errorf("%s %w", name, err)
 	}
 	return raw, nil
 }

@@ -42,11 +42,14 @@ func Parse[T any](a *cliapp.App, rule string, parse func(string) (T, error)) (pa
 
 // read returns a file's distinct IDs, sorted, so that reordering the file changes nothing.
 func read(a *cliapp.App, path string) (ids []string, err error) {
-	text, err := a.ReadInputUpTo(path, maxFileBytes)
+	text, err := a.ReadUnchecked(path, maxFileBytes)
 	if err != nil {
 		return nil, err
 	}
 	for i, line := range strings.Split(string(text), "\n") {
+		if err := textfile.Check(line); err != nil {
+			return nil, fmt.Errorf("%s:%d: %s %w", path, i+1, limits.Quote(line), err)
+		}
 		// A spreadsheet writes separators for its empty columns.
 		line = strings.TrimRightFunc(textfile.Trim(line), func(r rune) bool { return r == ',' || r == ';' || textfile.IsSpace(r) })
 		if len(ids) == 0 && (columnName.MatchString(strings.Trim(line, `"`)) || columnTitle.MatchString(line)) {
@@ -97,7 +100,7 @@ func parseLine(line string) (string, error) {
 		return "", errors.New("has brackets or quotation marks; write one ID per line, bare or in double quotes")
 	}
 	switch {
-	case !utf8.ValidString(id) || strings.ContainsFunc(id, unicode.IsControl):
+	case strings.ContainsFunc(id, unicode.IsControl):
 		return "", errors.New("is not text; save the file as UTF-8 text or CSV")
 	case len(id) > limits.ValueLen:
 		return "", fmt.Errorf("has %d bytes; the limit is %d", len(id), limits.ValueLen)

@@ -56,7 +56,7 @@ func TestInvalidFiles(t *testing.T) {
 		"": "no IDs", "\ufeff\r\n\n": "no IDs", "id\n": "no IDs", "a\nb,c\n": `-:2: "b,c" has several columns`, "a;b": "several columns",
 		"a\tb": "several columns", "a b": "several columns", `"a","b"`: "several columns", `["a"]`: "brackets", "[\n\"a\"\n]": "brackets",
 		"'a'": "quotation marks", "```csv\na\n```": "quotation marks", "“a”": "quotation marks", "\"a\nb\"": "quotation marks", `="007"`: "quotation marks",
-		"zo\xeb": "not text", "PK\x03\x04": "not text", "1.23457E+11": "rounded", strings.Repeat("a", 1025): "the limit is 1024",
+		"zo\xeb": "not UTF-8", "zo\ufffd": "not UTF-8", "z\x00o\x00": "not UTF-8", "PK\x03\x04": "not text", "1.23457E+11": "rounded", strings.Repeat("a", 1025): "the limit is 1024",
 		numbered("%d", 100_001): "100001 distinct IDs", numbered("%01000d", 3_701): "the limit is 3700000",
 	} {
 		if _, err := parseStdin(content); err == nil || !strings.Contains(err.Error(), want) {

@@ -20,7 +20,7 @@ func readServiceFiles(a *cliapp.App, paths, exclude []string) (files []*donav1.S
 	}
 	size := 0
 	for _, name := range names {
-		text, err := a.ReadInputUpTo(name, maxServiceFiles)
+		text, err := a.ReadUnchecked(name, maxServiceFiles)
 		if err != nil {
 			return nil, cliapp.Configf("%v", err)
 		}

@@ -73,7 +73,7 @@ func checkFlag(name string, check func(string) error, values ...string) error {
 }
 
 func (o *options) readFile(a *cliapp.App, spec *donav1.StartRolloutRequest) error {
-	text, err := a.ReadInputUpTo(o.file, maxFileSize)
+	text, err := a.ReadUnchecked(o.file, maxFileSize)
 	if err != nil {
 		return cliapp.Configf("%v", err)
 	}

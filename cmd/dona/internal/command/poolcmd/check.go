@@ -74,7 +74,7 @@ func readPipe(ctx context.Context, a *cliapp.App, name string) ([]byte, error) {
 	done := make(chan error, 1)
 	go func() {
 		var err error
-		text, err = a.ReadInputUpTo(name, source.MaxBytes)
+		text, err = a.ReadUnchecked(name, source.MaxBytes)
 		done <- err
 	}()
 	select {

@@ -76,7 +76,7 @@ func documentName(file string) string {
 
 // readPoolConfig reads and validates a configuration, and prints its problems.
 func readPoolConfig(a *cliapp.App, name string) (text string, c *poolconfig.Config, err error) {
-	raw, err := a.ReadInput(name)
+	raw, err := a.ReadUnchecked(name, cliapp.MaxInput)
 	if err != nil {
 		return "", nil, cliapp.Configf("%v", err)
 	}

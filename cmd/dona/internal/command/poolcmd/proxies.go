@@ -218,11 +218,11 @@ line was imported. A line with credentials rejects the whole list; use a file so
 "dona pool serve" for it.`,
 		Args: cliapp.Args("UPSTREAM", "LIST"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			raw, err := a.ReadInput(args[1])
+			raw, err := a.ReadUnchecked(args[1], cliapp.MaxInput)
 			if err != nil {
 				return cliapp.Configf("%v", err)
 			}
-			// Protobuf strings must be UTF-8. A legacy encoding usually affects only comments and place names.
+			// Protobuf strings must be UTF-8. The host rejects each line with a replacement character.
 			request.Upstream, request.List = args[0], strings.ToValidUTF8(string(raw), "\ufffd")
 			if cmd.Flags().Changed("ttl") {
 				if ttl < time.Second {

@@ -91,7 +91,7 @@ func (f *replayFlags) parse(a *cliapp.App, service string) (request *donav1.Eval
 		return nil, nil, cliapp.Configf("--file: %v", err)
 	}
 	rules, _, err := idlist.ResolveServiceFile(a, f.file, text)
-	request.Files = []*donav1.ServiceFile{{Name: strings.ToValidUTF8(f.file, "?"), Content: strings.ToValidUTF8(string(text), "?"), ResolvedRules: rules}}
+	request.Files = []*donav1.ServiceFile{{Name: strings.ToValidUTF8(f.file, "?"), Content: string(text), ResolvedRules: rules}}
 	return request, nil, err
 }
 

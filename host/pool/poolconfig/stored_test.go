@@ -1,0 +1,16 @@
+package poolconfig
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestOnlyAStoredDocumentMayHaveAReplacementCharacter(t *testing.T) {
+	const text = "cluster: {id: east} # K\ufffdln\n"
+	if _, err := Parse("f", text); err == nil || !strings.Contains(err.Error(), "f:1:24: is not valid YAML: invalid UTF-8") {
+		t.Errorf("a new document: %v", err)
+	}
+	if _, err := ParseStored("f", text); err != nil {
+		t.Errorf("a stored document: %v", err)
+	}
+}
