@@ -46,7 +46,7 @@ func (rehearsalAnalysis) Configure(context.Context, rehearsalConfig) error { ret
 
 func (rehearsalAnalysis) Evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.EvaluateReply, error) {
 	o := rehearsal.Options{Transport: fetch.NewTransport(dialEndpoint)}
-	if rehearsal.HasOwnSecret(req.GetQuery(), req.GetService()) {
+	if rehearse.HasOwnSecret(req.GetQuery(), req.GetService()) {
 		c, _ := plugin.Config[rehearsalConfig](ctx)
 		o.Secret = c.LoginSecret
 	}
@@ -108,7 +108,7 @@ func dialEndpoint(ctx context.Context, _, address string) (net.Conn, error) {
 	conn, err := reach.Dialer{Policy: reach.Allowing(nil)}.DialUnbounded(ctx, address)
 	var denied *reach.Refusal
 	if errors.As(err, &denied) && denied.Class != "" { // its advice is for a probe
-		return nil, fmt.Errorf("%.80q is denied: set plugins.analysis.%s.env.%s to %s in the host's configuration", denied.What, rehearsal.Provider, ProbeAllow, denied.Class)
+		return nil, fmt.Errorf("%.80q is denied: set plugins.analysis.%s.env.%s to %s in the host's configuration", denied.What, rehearse.Provider, ProbeAllow, denied.Class)
 	}
 	return conn, err
 }

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/dodona-project/dodona/builtin"
+	builtinprobe "github.com/dodona-project/dodona/builtin/probe"
 	"github.com/dodona-project/dodona/cmd/internal/startup"
 	"github.com/dodona-project/dodona/cmd/proxy-checker/internal/session"
 	"github.com/dodona-project/dodona/cmd/proxy-checker/internal/settings"
@@ -26,7 +26,6 @@ import (
 	"github.com/dodona-project/dodona/plugins/external"
 	"github.com/dodona-project/dodona/plugins/trial"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
-	"github.com/dodona-project/dodona/sdk/plugin"
 )
 
 const adminGrace = time.Second // for the last scrape
@@ -62,7 +61,7 @@ func newChecker(s *settings.Settings, log *slog.Logger, stderr io.Writer) (_ *ch
 		}()
 	}
 	logger := hclog.New(&hclog.LoggerOptions{Name: "plugins", Level: hclog.LevelFromString(s.LogLevel), Output: stderr})
-	o := plugins.Options{Logger: logger, HostVersion: startup.Version(), Builtins: builtinProbes(), Plugins: s.Plugins, Registerer: c.registry}
+	o := plugins.Options{Logger: logger, HostVersion: startup.Version(), Builtins: builtinprobe.All(), Plugins: s.Plugins, Registerer: c.registry}
 	o.StateFile = stateFile(s)
 	o.InUse = c.inUse
 	c.member = &external.Member{LocalDir: s.PluginDir, Reload: c.reload, Logger: logger.Named("cluster")}
@@ -102,16 +101,6 @@ func newChecker(s *settings.Settings, log *slog.Logger, stderr io.Writer) (_ *ch
 	c.member.Host, c.member.Cluster, c.member.Targets = c.plugins, c.pins, []trial.Source{&c.probes.targets}
 	c.session = session.New(config)
 	return c, nil
-}
-
-// builtinProbes are the built-in plugins that check.
-func builtinProbes() (all []*plugin.Plugin) {
-	for _, b := range builtin.All() {
-		if kind, _ := plugins.KindOf(b.Kind()); kind == plugins.KindProbe {
-			all = append(all, b)
-		}
-	}
-	return all
 }
 
 // files are the probes with settings that have to be files: those that are not built in,

@@ -9,15 +9,16 @@ import (
 
 	"google.golang.org/grpc/resolver/dns"
 
-	"github.com/dodona-project/dodona/builtin"
+	"github.com/dodona-project/dodona/builtin/probe"
 	"github.com/dodona-project/dodona/cmd/internal/pid1"
 	"github.com/dodona-project/dodona/cmd/internal/startup"
 	"github.com/dodona-project/dodona/cmd/proxy-checker/internal/settings"
 	"github.com/dodona-project/dodona/internal/process/logqueue"
+	"github.com/dodona-project/dodona/plugins"
 )
 
 func main() {
-	builtin.Dispatch() // a probe's process never gets past this line
+	plugins.Dispatch(probe.All()) // a probe's process never gets past this line
 	pid1.Supervise()
 	dns.SetMinResolutionInterval(time.Second) // find a host at its new address promptly
 	os.Exit(logqueue.Run(func(stderr io.Writer) int { return run(os.Args[1:], os.Environ(), os.Stdout, stderr) }))

@@ -18,8 +18,8 @@ import (
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/session"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	"github.com/dodona-project/dodona/internal/evidence/safepath"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/explore"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -160,7 +160,7 @@ func checkEndpoint(b *donav1.EndpointHeartbeat) error {
 		{"rehearse_url", safepath.CheckSite(b.RehearseUrl)},
 		{"explore", explore.CheckMode(b.Explore)},
 		{"explore_pages", explore.CheckPages(b.ExplorePages)},
-		{"bake_seconds", comparison.CheckBake(time.Duration(b.GetBakeSeconds()) * time.Second)},
+		{"bake_seconds", comparegate.CheckBake(time.Duration(b.GetBakeSeconds()) * time.Second)},
 	} {
 		if err := refusal.Check(c.field, c.err); err != nil {
 			return err

@@ -6,7 +6,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	rehearsalsettings "github.com/dodona-project/dodona/internal/spec/rehearse"
 	"github.com/dodona-project/dodona/internal/spec/strict"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -16,7 +16,7 @@ const acceptKey = "accept"
 
 // acceptCodec tolerates duplicates, which the merge of two branches leaves.
 func acceptCodec(p *[]string) codec {
-	return list(p, comparison.MaxAccepted, entryCodec).then(func(strict.Value) { *p = records.Union(*p) })
+	return list(p, comparegate.MaxAccepted, entryCodec).then(func(strict.Value) { *p = records.Union(*p) })
 }
 
 func entryCodec(entry *string) codec {
@@ -39,7 +39,7 @@ func (p *plan) lintAcceptList(ctx context.Context) error {
 		return nil
 	case len(p.rollout.GetAccept()) == 0:
 		return nil
-	case !comparison.Selected(p.rollout) && !p.rollout.GetRehearse():
+	case !comparegate.Selected(p.rollout) && !p.rollout.GetRehearse():
 		p.warn("rollout.accept has no effect without the compare gate or rehearse")
 	}
 	var warnings []string

@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -23,10 +23,10 @@ func TestAdvisoryComparisonSurvivesAnExport(t *testing.T) {
 		s := newSpec()
 		s.service, s.rollout = "web", parseTemplate(t, withRollout(keys))
 		limited := strings.Contains(keys, "max_error")
-		if !comparison.SelectedAsAdvisory(s.rollout) || len(s.rollout.Analysis) != 2 {
+		if !comparegate.SelectedAsAdvisory(s.rollout) || len(s.rollout.Analysis) != 2 {
 			t.Errorf("%q gives the checks %v", keys, s.rollout.Analysis)
 		}
-		if limited == (s.rollout.MaxErrorPercent == comparison.NoErrorLimit) {
+		if limited == (s.rollout.MaxErrorPercent == comparegate.NoErrorLimit) {
 			t.Errorf("%q gives the error limit %d", keys, s.rollout.MaxErrorPercent)
 		}
 		text := render(s.codec())

@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -32,11 +32,11 @@ func TestLimitsOfEachGate(t *testing.T) {
 		keys, gate            string
 		maxError, minRequests uint32
 	}{
-		{"", "compare", comparison.NoErrorLimit, comparison.NoStepMinimum},
-		{"auto: true", "compare", comparison.NoErrorLimit, comparison.NoStepMinimum},
+		{"", "compare", comparegate.NoErrorLimit, comparegate.NoStepMinimum},
+		{"auto: true", "compare", comparegate.NoErrorLimit, comparegate.NoStepMinimum},
 		{"max_error: 5, min_requests: 20", "compare", 5, 20},
-		{"max_error: 0", "compare", 0, comparison.NoStepMinimum},
-		{"min_requests: 0", "compare", comparison.NoErrorLimit, 1},
+		{"max_error: 0", "compare", 0, comparegate.NoStepMinimum},
+		{"min_requests: 0", "compare", comparegate.NoErrorLimit, 1},
 		{"gate: threshold", "threshold", 5, 20},
 		{"gate: threshold, max_error: 0, min_requests: 0", "threshold", 0, 0},
 		{"gate: sequential", "sequential", 5, 20},

@@ -12,7 +12,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/afterpromotion"
 	"github.com/dodona-project/dodona/host/release/rollout"
 	"github.com/dodona-project/dodona/host/release/verdict"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	"github.com/dodona-project/dodona/internal/spec/querylint"
 	rehearsalsettings "github.com/dodona-project/dodona/internal/spec/rehearse"
@@ -220,7 +220,7 @@ func queryCodec(q *donav1.AnalysisQuery) codec {
 		{"skip_steps", count(&q.SkipSteps).within("fewer than the steps"), "Skips the check in this many steps at the start. Not for a `before-traffic` check. Default: `0`."},
 		{"after_promotion", secondsOrZero(&q.AfterPromotionSeconds, afterpromotion.MaxDuration), "How long a continuous check keeps running after the promotion. The old version is kept at least as long, and a breach rolls back. Default: `0s`."},
 		{"when", enum(&q.When, "continuous", "each-step", "before-traffic").with(notNull), "Runs the check repeatedly, once in each step, or once before the canary gets any traffic. Default: `continuous`."},
-		{"advisory", boolean(&q.Advisory), "Records the result without affecting the rollout. To make the `compare` gate advisory, list `{name: " + comparison.CheckName + ", provider: " + comparison.Provider + ", advisory: true}`."},
+		{"advisory", boolean(&q.Advisory), "Records the result without affecting the rollout. To make the `compare` gate advisory, list `{name: " + comparegate.CheckName + ", provider: " + comparegate.Provider + ", advisory: true}`."},
 	}).then(func(v strict.Value) {
 		q.NoMaxValue, q.HasMinValue = !has(v, "max"), has(v, "min")
 		if !has(v, "delay") {
@@ -236,7 +236,7 @@ func queryCodec(q *donav1.AnalysisQuery) codec {
 		checkPart(v, func(t *donav1.StartRolloutRequest) {
 			t.Analysis = append(t.Analysis, proto.CloneOf(q))
 			t.Analysis[0].SkipSteps, t.Analysis[0].IntervalSeconds = 0, 0 // these depend on the steps
-			if comparison.IsGate(q) {
+			if comparegate.IsCheck(q) {
 				t.Analysis[0].Advisory = false // this depends on the other checks
 			}
 		})

@@ -9,7 +9,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/release/rollout"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -117,7 +117,7 @@ func (p *plan) chooseStable() string {
 }
 
 func (p *plan) planRollout(ctx context.Context, stored *spec) (err error) {
-	if r := p.rollout; r != nil && r.MinRequests == 0 && !r.NoTraffic && !comparison.Selected(r) {
+	if r := p.rollout; r != nil && r.MinRequests == 0 && !r.NoTraffic && !comparegate.Selected(r) {
 		p.warn("min_requests: 0 still requires one request in each step; for a service without requests, set no_traffic")
 	}
 	stable, latest := p.chooseStable(), p.base.traffic.latest

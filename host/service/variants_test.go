@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -100,7 +100,7 @@ func TestNewServicesCompare(t *testing.T) {
 	w.update(func(tx store.Tx) error { return w.plane.DefaultToAutomatic(tx, "web", "kube") })
 	w.view(func(tx store.ReadTx) error {
 		template, err := w.plane.RolloutTemplate(tx, "web")
-		if !comparison.Selected(template) || len(template.GetAnalysis()) != 1 {
+		if !comparegate.Selected(template) || len(template.GetAnalysis()) != 1 {
 			t.Errorf("the template is %v", template)
 		}
 		return err

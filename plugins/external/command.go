@@ -17,7 +17,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/spec/backend"
+	"github.com/dodona-project/dodona/internal/spec/placeholder"
 	"github.com/dodona-project/dodona/internal/text/atomicfile"
 	"github.com/dodona-project/dodona/plugins/image"
 	"github.com/dodona-project/dodona/plugins/lock"
@@ -34,7 +34,7 @@ const (
 // Placeholder matches a variable in a command's argument, such as {{host}}.
 var Placeholder = regexp.MustCompile(`\{\{\w+\}\}`)
 
-var placeholders = append([]string{"host", "hostname", "port", "address"}, slices.Sorted(maps.Keys(backend.Placeholders(nil, time.Time{})))...)
+var placeholders = append([]string{"host", "hostname", "port", "address"}, slices.Sorted(maps.Keys(placeholder.Values(nil, time.Time{})))...)
 
 // A Command is a pinned program with fixed arguments, for the exec built-ins.
 type Command struct {

@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/internal/spec/backend"
+	"github.com/dodona-project/dodona/internal/spec/placeholder"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -67,7 +67,7 @@ func decisiveStep(record *pluginv1.RolloutRecord, q *donav1.AnalysisQuery, evalu
 			continue
 		}
 		req.Query, req.State = proto.CloneOf(q), state
-		req.Query.Query, _ = backend.Expand(q.Query, backend.Placeholders(req, end), nil) // unknown names belong to the plugin
+		req.Query.Query, _ = placeholder.Expand(q.Query, placeholder.Values(req, end), nil) // unknown names belong to the plugin
 		reply, err := evaluate(step)
 		tooLow := reply.GetHasValue() && q.HasMinValue && reply.Value < q.MinValue
 		if tooLow && end.Sub(req.StepStartedAt.AsTime()).Seconds() < float64(q.DelaySeconds) {

@@ -18,7 +18,7 @@ import (
 	"github.com/dodona-project/dodona/builtin/internal/evidence"
 	"github.com/dodona-project/dodona/builtin/internal/fetch"
 	"github.com/dodona-project/dodona/internal/protocol/checkoutput"
-	"github.com/dodona-project/dodona/internal/spec/backend"
+	"github.com/dodona-project/dodona/internal/spec/placeholder"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
@@ -47,7 +47,7 @@ func (Analysis) Evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) (*p
 
 func (c Config) evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) *pluginv1.EvaluateReply {
 	q := req.GetQuery()
-	values := backend.Placeholders(req, time.Now())
+	values := placeholder.Values(req, time.Now())
 	cmd, err := command.Find(cmp.Or(c.Command, q.GetName()))
 	if err == nil {
 		_, err = cmd.Expand(values)

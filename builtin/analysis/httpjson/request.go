@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/spec/backend"
+	"github.com/dodona-project/dodona/internal/spec/placeholder"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
 
@@ -20,11 +20,11 @@ var spacedPlaceholder = regexp.MustCompile(`\{\{\s*[\w.-]+\s*\}\}`)
 
 // request expands the placeholders and builds the HTTP request.
 func (c Config) request(ctx context.Context, req *pluginv1.EvaluateRequest) (*http.Request, error) {
-	values := backend.Placeholders(req, time.Now())
+	values := placeholder.Values(req, time.Now())
 	values["query"] = req.GetQuery().GetQuery() // the host has expanded it
 	target := strings.ReplaceAll(spacedPlaceholder.ReplaceAllStringFunc(c.URL, withoutSpaces), " ", "%20")
-	target, urlErr := backend.Expand(target, values, escapeURL)
-	body, bodyErr := backend.Expand(c.Body, values, escapeJSON)
+	target, urlErr := placeholder.Expand(target, values, escapeURL)
+	body, bodyErr := placeholder.Expand(c.Body, values, escapeJSON)
 	if err := cmp.Or(urlErr, bodyErr); err != nil {
 		return nil, err
 	}

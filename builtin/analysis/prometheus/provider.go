@@ -11,10 +11,10 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/dodona-project/dodona/internal/spec/placeholder"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 
 	"github.com/dodona-project/dodona/builtin/internal/fetch"
-	"github.com/dodona-project/dodona/internal/spec/backend"
 )
 
 // Config is what a query's config may hold; all of it is optional. Numerator
@@ -50,9 +50,9 @@ func Evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Eva
 	defer cancel()
 	if config.Numerator != "" {
 		// The host rejects unknown placeholders when a rollout starts, and expands only the query.
-		values := backend.Placeholders(req, time.Now())
-		config.Numerator, _ = backend.Expand(config.Numerator, values, nil)
-		config.Denominator, _ = backend.Expand(config.Denominator, values, nil)
+		values := placeholder.Values(req, time.Now())
+		config.Numerator, _ = placeholder.Expand(config.Numerator, values, nil)
+		config.Denominator, _ = placeholder.Expand(config.Denominator, values, nil)
 		return ratio(ctx, req, config), nil
 	}
 	points, raw, err := config.query(ctx, req, q.GetQuery())

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
 
@@ -20,7 +21,7 @@ func TestManyDifferencesBecomeAPrefix(t *testing.T) {
 	}
 	found := func() []string {
 		reply := (&trial{stable: shop(before), canary: shop(after), morePages: paths}).run(t)
-		return slices.Sorted(slices.Values(AllDifferences(reply.Evidence)))
+		return slices.Sorted(slices.Values(rehearse.AcceptEntries(reply.Evidence)))
 	}
 	after["/docs/new"] = before["/docs/new"]
 	if got, want := found(), []string{"denied:GET /account", "not-found:GET /docs/old/**"}; !slices.Equal(got, want) {

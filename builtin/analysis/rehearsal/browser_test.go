@@ -21,6 +21,7 @@ import (
 	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/browser"
 	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/browser/browsertest"
 	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/fetch"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -197,7 +198,7 @@ func TestConsoleErrorIsANote(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			reply := (&trial{stable: scripted(c.stable), canary: scripted(c.canary)}).runInBrowser(t, b)
 			expect(t, reply, pass, "^no difference on 1 page")
-			if got := ConsoleError(reply.Detail); got != c.want || strings.Count(reply.Detail, "no price") > 1 {
+			if got := rehearse.ConsoleError(reply.Detail); got != c.want || strings.Count(reply.Detail, "no price") > 1 {
 				t.Errorf("got %q from %q, want %q", got, reply.Detail, c.want)
 			}
 		})

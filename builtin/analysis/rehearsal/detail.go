@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/report"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -17,8 +18,6 @@ const (
 	maxInReply = 16
 	// maxNotes is how many notes the detail has, apart from the first console error.
 	maxNotes = 2
-
-	notePrefix = "; note: "
 )
 
 func passed(pages int, detail string) *pluginv1.EvaluateReply {
@@ -47,11 +46,11 @@ func (s *summary) pass() *pluginv1.EvaluateReply {
 	}
 	notes := s.ledger.allNotes()
 	shown := slices.Clone(notes[:min(len(notes), maxNotes)])
-	if at := slices.IndexFunc(notes, note.isConsoleError); at >= maxNotes { // for ConsoleError
+	if at := slices.IndexFunc(notes, note.isConsoleError); at >= maxNotes { // for rehearse.ConsoleError
 		shown = append(shown, notes[at])
 	}
 	for _, n := range shown {
-		detail += notePrefix + n.text
+		detail += rehearse.NotePrefix + n.text
 	}
 	if more := len(notes) - len(shown); more > 0 {
 		detail += "; " + report.Plural(more, "more note")
@@ -61,17 +60,6 @@ func (s *summary) pass() *pluginv1.EvaluateReply {
 		detail += fmt.Sprintf("; for %s, only the status and the files were compared", report.Plural(partly, "page"))
 	}
 	return passed(working, detail)
-}
-
-// ConsoleError returns the note in a passed rehearsal's detail about an error that only the canary
-// logs, such as "GET / on v2 logs no key", or "".
-func ConsoleError(detail string) string {
-	for _, text := range strings.Split(detail, notePrefix)[1:] {
-		if found, _, isError := strings.Cut(text, consoleMark); isError {
-			return found
-		}
-	}
-	return ""
 }
 
 // isPartlyCompared reports whether a page has the same status and files, but its content was not seen.

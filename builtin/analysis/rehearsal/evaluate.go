@@ -72,7 +72,7 @@ func Run(ctx context.Context, o Options, req *pluginv1.EvaluateRequest) *report.
 		return &report.Result{Reply: passed(0, "nothing was compared: "+req.StableVariant+" has no endpoint")}
 	}
 	r := newRun(o, req)
-	ctx, r.explorer.Stop = context.WithTimeout(ctx, timeLimit+r.warmup+r.crawl.extraTime())
+	ctx, r.explorer.Stop = context.WithTimeout(ctx, rehearse.TimeLimit+r.warmup+r.crawl.extraTime())
 	defer r.explorer.Stop()
 	trend := r.compareAll(ctx)
 	s := &summary{run: r}
@@ -139,7 +139,7 @@ func newLedger(o Options, req *pluginv1.EvaluateRequest) *ledger {
 	followsLinks := explore.FollowsLinks(in.Explore)
 	wholeSite := in.ExplorePages > 0 || o.BothVersions || !followsLinks // only the crawl reads sitemaps
 	s := &scope{
-		options: o, accepted: in.Accepted, warmup: min(time.Duration(in.WarmupSeconds)*time.Second, maxWarmup), began: time.Now(),
+		options: o, accepted: in.Accepted, warmup: min(time.Duration(in.WarmupSeconds)*time.Second, rehearse.MaxWarmup), began: time.Now(),
 		crawls: explores && wholeSite, followsLinks: followsLinks,
 		explorer: &fetch.Explorer{
 			Transport: o.Transport, Browser: o.Browser, Public: o.Public, Local: o.Local, Secret: o.Secret,

@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/rules"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 )
 
 // maxDeadFiles limits the report's files that never worked.
@@ -101,7 +102,7 @@ func (f *findings) noteConsoleError(p *page, canary *fetch.View, text string) {
 	if !p.mayQuote() {
 		what = "logs an error"
 	}
-	f.ledger.noteOnce(p, what+consoleMark)
+	f.ledger.noteOnce(p, what+rehearse.ConsoleMark)
 }
 
 func (f *findings) recordFirstMatch(ctx context.Context, p *page, canary *fetch.View) {

@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/fetch"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/safepath"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 )
 
 // maxKeptNotes applies to each rank.
@@ -30,10 +31,9 @@ type note struct {
 	rank       rank
 }
 
-// consoleMark ends the note about an error that only the canary logs.
-const consoleMark = " (a new console error)"
-
-func (n note) isConsoleError() bool { return n.page != "" && strings.HasSuffix(n.text, consoleMark) }
+func (n note) isConsoleError() bool {
+	return n.page != "" && strings.HasSuffix(n.text, rehearse.ConsoleMark)
+}
 
 // A ledger has the pages of a run, and its notes. Only its method settle gives a page an outcome.
 type ledger struct {
@@ -79,7 +79,7 @@ func (l *ledger) notePage(p *page, r rank, what string) {
 // noteOnce names only the first page of the canary that has a fault.
 func (l *ledger) noteOnce(p *page, what string) {
 	isSame := func(n note) bool {
-		return strings.HasSuffix(n.text, what) || strings.HasSuffix(n.text, what+consoleMark)
+		return strings.HasSuffix(n.text, what) || strings.HasSuffix(n.text, what+rehearse.ConsoleMark)
 	}
 	if !slices.ContainsFunc(l.notes[ordinary], isSame) {
 		l.notePage(p, ordinary, what)

@@ -15,20 +15,9 @@ import (
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	"github.com/dodona-project/dodona/internal/evidence/safepath"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
-
-const loginFailed = "explore_login failed, because "
-
-// LoginProblem returns the part of a passed rehearsal's detail that reports a failed login, or "".
-func LoginProblem(detail string) string {
-	_, notes, _ := strings.Cut(detail, notePrefix)
-	first, _, _ := strings.Cut(notes, "; ")
-	if !strings.HasPrefix(first, loginFailed) {
-		return ""
-	}
-	return first
-}
 
 // workedUntilThen continues "it ... on v1" for a session that the canary has ended.
 const workedUntilThen = "worked until then"
@@ -65,7 +54,7 @@ func (l *login) compare(ctx context.Context) {
 		problem = l.stable.Name + " rejects the account"
 	}
 	if problem != "" {
-		l.problem = loginFailed + problem
+		l.problem = rehearse.LoginFailed + problem
 		l.ledger.add(note{text: l.problem, rank: aboutLogin})
 	}
 }

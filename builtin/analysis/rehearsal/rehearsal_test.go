@@ -22,6 +22,7 @@ import (
 
 	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/fetch"
 	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/report"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -272,7 +273,7 @@ func TestDifferences(t *testing.T) {
 func TestEvidenceSeparatesLostContentFromABrokenAsset(t *testing.T) {
 	for want, changes := range map[bool]site{true: {"/": pageWith("Index of /")}, false: {"/style.css": nil}} {
 		reply := (&trial{stable: shop(nil), canary: shop(changes)}).run(t)
-		if !slices.Equal(reply.Differences, []string{"asset:GET /"}) || HasLostContent(reply.Evidence) != want {
+		if !slices.Equal(reply.Differences, []string{"asset:GET /"}) || rehearse.HasLostContent(reply.Evidence) != want {
 			t.Errorf("got %q with %s, want lost content: %t", reply.Differences, reply.Evidence, want)
 		}
 	}

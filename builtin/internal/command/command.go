@@ -20,13 +20,16 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/process/childproc"
-	"github.com/dodona-project/dodona/internal/spec/backend"
+	"github.com/dodona-project/dodona/internal/spec/placeholder"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/external"
 	"github.com/dodona-project/dodona/plugins/image"
 	"github.com/dodona-project/dodona/plugins/restrict"
 	"github.com/dodona-project/dodona/plugins/runner"
 )
+
+// MaxConcurrency is how many commands an exec built-in runs concurrently.
+const MaxConcurrency = 64
 
 // Exit codes of the Nagios plugin API.
 const (
@@ -94,7 +97,7 @@ func (c Command) Expand(values map[string]string) (args []string, err error) {
 		}
 	}
 	for _, arg := range c.Args {
-		expanded, unknown := backend.Expand(arg, values, nil)
+		expanded, unknown := placeholder.Expand(arg, values, nil)
 		// An installed command may have other text in braces, which is a literal argument.
 		if match := external.Placeholder.FindString(expanded); unknown != nil && match != "" {
 			return nil, fmt.Errorf("command %s uses %s, which this kind of check does not provide", c.Name, match)

@@ -15,18 +15,18 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/healthcheck"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/plugins/usage"
 	"github.com/dodona-project/dodona/host/release/rollout"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	"github.com/dodona-project/dodona/internal/protocol/checkoutput"
-	"github.com/dodona-project/dodona/internal/spec/backend"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/placeholder"
 	"github.com/dodona-project/dodona/internal/spec/querylint"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/trial"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -152,7 +152,7 @@ func (o *operation) auditNamed(ctx context.Context, actor string, services map[s
 // requireNamed returns an error for a check that may have side effects and was not named.
 func (o *operation) requireNamed(q *donav1.AnalysisQuery) error {
 	hasEffects := q.Provider == "exec" || q.Provider == "webhook" || runsOnce(q)
-	if hasEffects && !rehearsal.IsCheck(q) && !slices.Contains(o.run, q.Name) {
+	if hasEffects && !rehearse.IsCheck(q) && !slices.Contains(o.run, q.Name) {
 		return fmt.Errorf("it may have side effects; to call it, add --run %s", q.Name)
 	}
 	return nil
@@ -173,7 +173,7 @@ func (o *operation) warn(text string) {
 
 func (o *operation) addDryRun(ctx context.Context, in input) {
 	req, q := in.EvaluateRequest, in.Query
-	if comparison.IsGate(q) || q.Provider == "sequential" { // gates have no query, and require a step
+	if comparegate.IsCheck(q) || q.Provider == "sequential" { // gates have no query, and require a step
 		return
 	}
 	o.warn(querylint.CheckWarning(q))
@@ -221,13 +221,13 @@ func (o *operation) addDryRun(ctx context.Context, in input) {
 // expand replaces the placeholders in a request's query. It returns that and the texts that a
 // built-in provider expands itself. The settings of other plugins may be secret.
 func expand(req *pluginv1.EvaluateRequest) map[string]string {
-	q, values := req.Query, backend.Placeholders(req, time.Now())
-	q.Query, _ = backend.Expand(q.Query, values, nil) // unknown names belong to the plugin
+	q, values := req.Query, placeholder.Values(req, time.Now())
+	q.Query, _ = placeholder.Expand(q.Query, values, nil) // unknown names belong to the plugin
 	values["query"] = q.Query
 	texts := map[string]string{"query": q.Query}
 	for _, key := range querylint.TextSettings {
 		if querylint.RejectsUnknownPlaceholders(q.Provider) {
-			texts[key], _ = backend.Expand(q.Config.GetFields()[key].GetStringValue(), values, nil)
+			texts[key], _ = placeholder.Expand(q.Config.GetFields()[key].GetStringValue(), values, nil)
 		}
 	}
 	maps.DeleteFunc(texts, func(_, text string) bool { return text == "" })
@@ -235,7 +235,7 @@ func expand(req *pluginv1.EvaluateRequest) map[string]string {
 }
 
 func (o *operation) addReplay(ctx context.Context, service string, q *donav1.AnalysisQuery) error {
-	if rehearsal.IsCheck(q) { // it requires running endpoints
+	if rehearse.IsCheck(q) { // it requires running endpoints
 		return nil
 	}
 	records, err := o.Records(ctx, service)

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/querylint"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -36,11 +36,11 @@ func (s *Service) inputs(ctx context.Context, spec *donav1.StartRolloutRequest) 
 		records, _ = s.Rollouts.Records(tx, spec.Service) // a new service or a corrupt history must not prevent a trial
 		return nil
 	})
-	step := healthyStep(records, comparison.Selected(spec))
+	step := healthyStep(records, comparegate.Selected(spec))
 	for _, req := range requests {
 		in := input{EvaluateRequest: req}
 		if step != nil && !querylint.QueriesBackend(req.Query.Provider) {
-			in.fillFrom(proto.CloneOf(step), comparison.Selected(spec))
+			in.fillFrom(proto.CloneOf(step), comparegate.Selected(spec))
 		}
 		inputs = append(inputs, in)
 	}

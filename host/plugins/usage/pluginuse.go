@@ -17,7 +17,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/rollout"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/plugins"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -139,8 +139,8 @@ func (f *finder) queries(spec *donav1.StartRolloutRequest, record, service strin
 		if matches && record != "deployment" { // its checks run in its rollout
 			only := proto.CloneOf(spec)
 			only.Service, only.Analysis = service, []*donav1.AnalysisQuery{q}
-			if comparison.Selected(spec) { // the check then gets a comparison
-				only.Analysis = append(only.Analysis, comparison.Query())
+			if comparegate.Selected(spec) { // the check then gets a comparison
+				only.Analysis = append(only.Analysis, comparegate.Query())
 			}
 			f.checks[where+"/"+q.Name] = only
 		}

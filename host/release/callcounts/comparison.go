@@ -10,6 +10,7 @@ import (
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	"github.com/dodona-project/dodona/internal/evidence/judge"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -32,7 +33,7 @@ func loadRecorder(tx store.ReadTx, service string, r *statev1.Rollout) (comparis
 
 // LoadComparison returns nil for a rollout without the compare gate.
 func LoadComparison(tx store.ReadTx, service string, r *statev1.Rollout, wall time.Time) (*donav1.Comparison, error) {
-	if !comparison.Selected(r.GetSpec()) {
+	if !comparegate.Selected(r.GetSpec()) {
 		return nil, nil
 	}
 	recorder, err := loadRecorder(tx, service, r)
@@ -84,7 +85,7 @@ func FinishComparison(tx store.Tx, service string, r *statev1.Rollout, wall time
 // addToComparison records the calls that the traffic split assigned at random.
 func (b *Batch) addToComparison(tx store.Tx, r Rollout, counts *statev1.StepCounts) error {
 	spec := r.Record.GetSpec()
-	if !comparison.Selected(spec) {
+	if !comparegate.Selected(spec) {
 		return nil
 	}
 	var compared []comparison.Call

@@ -6,7 +6,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -47,7 +47,7 @@ func AddOpinions(tx store.Tx, report *donav1.RehearsalReport, wall time.Time) er
 
 func wantsOpinions(r *statev1.Rollout, report *donav1.RehearsalReport) bool {
 	spec := r.GetSpec()
-	compares := records.Live(r) && spec.GetRehearse() && comparison.Selected(spec)
+	compares := records.Live(r) && spec.GetRehearse() && comparegate.Selected(spec)
 	current := r.GetFirstWeightsVersion() != 0 && report.ConfigVersion >= r.GetFirstWeightsVersion()
 	return compares && current && report.CanaryVariant == spec.GetCanaryVariant()
 }

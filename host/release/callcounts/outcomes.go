@@ -9,8 +9,8 @@ import (
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	"github.com/dodona-project/dodona/internal/evidence/judge"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -135,7 +135,7 @@ func (b *Batch) addSamples(tx store.Tx, r Rollout, counts *statev1.StepCounts) e
 	b.usualPages = bake.GetEvidence().GetUsual()
 	sampled := slices.DeleteFunc(slices.Clone(b.Calls), func(call *donav1.CallOutcome) bool { return call.GetSample() == nil })
 	var canary *statev1.ReleaseOutcomes
-	if r.Running && comparison.Selected(r.Record.GetSpec()) {
+	if r.Running && comparegate.Selected(r.Record.GetSpec()) {
 		canary = outcomes.Of(ReleaseOf(r.Record), b.accepted)
 		b.notes = b.addToRelease(canary, slices.DeleteFunc(slices.Clone(sampled), func(call *donav1.CallOutcome) bool {
 			return !ofRollout(call, r.Record) || warmsUp(r.Record, counts, b.Received) || inWarmup(counts, call, b.Received)

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -19,7 +20,7 @@ func BakeObstacle(spec *donav1.StartRolloutRequest) string {
 	switch {
 	case !spec.GetRehearse():
 		return "rehearse"
-	case !comparison.Selected(spec):
+	case !comparegate.Selected(spec):
 		return "the compare gate"
 	case !spec.GetAuto() && spec.StandbySeconds == nil:
 		return "auto or standby"

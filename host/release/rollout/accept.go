@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/release/callcounts"
@@ -13,14 +12,16 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 func checkAccept(req *donav1.ControlRolloutRequest) error {
-	if n := len(req.GetDifferences()); n > comparison.MaxAccepted {
-		return refusal.Field("differences", "must have at most %d entries, got %d", comparison.MaxAccepted, n)
+	if n := len(req.GetDifferences()); n > comparegate.MaxAccepted {
+		return refusal.Field("differences", "must have at most %d entries, got %d", comparegate.MaxAccepted, n)
 	}
 	for i, text := range req.GetDifferences() {
 		if err := cmp.Or(comparison.CheckAcceptable(text), limits.Text(text, limits.ReasonLen)); err != nil && text != comparison.Migration {
@@ -45,7 +46,7 @@ func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRollou
 		r = nil
 	}
 	added, found, phase := req.GetDifferences(), differencesOf(r), phaseOf(r.GetState())
-	compares := comparison.Selected(r.GetSpec()) || r.GetSpec().GetRehearse()
+	compares := comparegate.Selected(r.GetSpec()) || r.GetSpec().GetRehearse()
 	onlyOwn := len(added) > 0 && len(classify.WithoutOwn(added)) == 0
 	affectsCounts := !onlyOwn && !slices.Equal(added, []string{comparison.Migration})
 	switch {
@@ -64,8 +65,8 @@ func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRollou
 	if phase == RolledBack { // a promotion has moved them to the record, which the next attempt replaces
 		all = records.Union(all, classify.OnlyOwn(r.GetAccepted()))
 	}
-	if len(all) > comparison.MaxAccepted {
-		return precondition("differences", "would exceed the limit of %d for one variant: accept a prefix, or a symptom for all routes instead", comparison.MaxAccepted)
+	if len(all) > comparegate.MaxAccepted {
+		return precondition("differences", "would exceed the limit of %d for one variant: accept a prefix, or a symptom for all routes instead", comparegate.MaxAccepted)
 	}
 	if err := records.SaveAccepted(tx, service, variant, all); err != nil {
 		return err
@@ -104,7 +105,7 @@ func (c *Controller) barAfterMigration(tx store.Tx, service string) error {
 func (c *Controller) compareAgain(tx store.Tx, service string, r *statev1.Rollout) error {
 	keys := []string{callcounts.ComparisonKey(service, r.GetId())}
 	for i, q := range r.GetSpec().GetAnalysis() {
-		if comparison.IsGate(q) || rehearsal.IsCheck(q) && !running(r) {
+		if comparegate.IsCheck(q) || rehearse.IsCheck(q) && !running(r) {
 			keys = append(keys, runKey(service, i))
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -78,7 +79,7 @@ func (c *Controller) inherited(tx store.ReadTx, spec *donav1.StartRolloutRequest
 		}
 		all = records.Union(all, slices.DeleteFunc(slices.Clone(accepted), lacksSymptom))
 	}
-	return all[:min(len(all), comparison.MaxAccepted)], nil
+	return all[:min(len(all), comparegate.MaxAccepted)], nil
 }
 
 // describeAccepted adds the accepted and the remaining differences to a status.

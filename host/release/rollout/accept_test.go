@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/host/release/rollout"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -37,10 +37,10 @@ func (r *releases) runAccept(verb, arg string) bool {
 		found := strings.Fields(arg)
 		evidence, err := json.Marshal(map[string][]string{"accept": found})
 		r.must(err)
-		r.analyzer.say(rehearsal.CheckName, rollout.Measurement{Verdict: rollout.Breach, Differences: found, Evidence: evidence})
+		r.analyzer.say(rehearse.CheckName, rollout.Measurement{Verdict: rollout.Breach, Differences: found, Evidence: evidence})
 		r.analyzer.mu.Lock()
 		defer r.analyzer.mu.Unlock()
-		r.analyzer.check[rehearsal.Provider], r.analyzer.own[rehearsal.Provider] = nil, true
+		r.analyzer.check[rehearse.Provider], r.analyzer.own[rehearse.Provider] = nil, true
 	default:
 		return false
 	}

@@ -9,9 +9,9 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/analysis"
 )
@@ -104,7 +104,7 @@ func (a *overPlugins) External(provider string) bool {
 // gateReplaced reports whether this host runs a user's plugin in place of dona-compare.
 func (c *Controller) gateReplaced() bool {
 	analyzer, ok := c.o.Analyzer.(origin)
-	return ok && analyzer.External(comparison.Provider)
+	return ok && analyzer.External(comparegate.Provider)
 }
 
 // errBackend marks a failure in a preflight that may pass, and so does not prevent the start.

@@ -16,7 +16,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/callcounts"
 	"github.com/dodona-project/dodona/host/release/callstats"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -81,7 +81,7 @@ func (c *Controller) requestAfterPromotion(tx store.ReadTx, w afterpromotion.Wat
 		StepIndex: uint32(last), StepPercent: 100, StepStartedAt: timestamppb.New(wall.Add(-period)), StepDuration: durationpb.New(plan.duration(last)),
 		Canary: pluginWindow(callstats.SumAfter(canary, oldest)), Stable: pluginWindow(callstats.SumAfter(stable, oldest)),
 	}
-	if comparison.Selected(w.Spec) { // there is nothing to compare, but a script would fail without it
+	if comparegate.Selected(w.Spec) { // there is nothing to compare, but a script would fail without it
 		req.Comparison = &donav1.Comparison{}
 	}
 	return req, cmp.Or(canaryErr, stableErr, c.addTargets(tx, req, w.Spec))

@@ -15,7 +15,7 @@ import (
 	"github.com/dodona-project/dodona/host/plugins/usage"
 	"github.com/dodona-project/dodona/host/release/rollout"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/plugins"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -230,7 +230,7 @@ func TestRestoredVariantBreachesToo(t *testing.T) {
 }
 
 func TestAfterPromotionIsValidated(t *testing.T) {
-	once, sequential, tooLong, gate := latency(), latency(), latency(), comparison.Query()
+	once, sequential, tooLong, gate := latency(), latency(), latency(), comparegate.Query()
 	once.When, sequential.Provider = donav1.AnalysisQuery_WHEN_EACH_STEP, "sequential"
 	tooLong.AfterPromotionSeconds = 7 * 24 * 3600
 	for _, q := range []*donav1.AnalysisQuery{once, sequential, tooLong, gate} {

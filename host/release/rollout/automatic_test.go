@@ -19,7 +19,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/rollout"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -324,7 +324,7 @@ func runScripts(t *testing.T, scripts map[string]string) {
 			synctest.Test(t, func(t *testing.T) {
 				r := &releases{world: &world{t: t, ctx: t.Context(), store: newMemStore(time.Now), wall: time.Now}, endpointIDs: map[string][]string{}}
 				r.wire()
-				r.analyzer.check[comparison.Provider], r.analyzer.own[comparison.Provider] = nil, true
+				r.analyzer.check[comparegate.Provider], r.analyzer.own[comparegate.Provider] = nil, true
 				r.c = rollout.New(rollout.Options{Store: r.store, Service: apply.RolloutPlane{Plane: r.plane}, Audit: r.log, Analyzer: r.analyzer, HostID: "h1", LastRestore: r.node().LastRestore})
 				r.startHosts()
 				defer func() { r.stopHosts() }()

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/host/internal/units"
 	"github.com/dodona-project/dodona/host/release/verdict"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -86,7 +86,7 @@ func (q Query) bound() string {
 		return "at least " + number(q.Min)
 	case q.HasMax:
 		return "at most " + number(q.Max)
-	case q.Name == comparison.CheckName, q.Name == rehearsal.CheckName:
+	case q.Name == comparegate.CheckName, q.Name == rehearse.CheckName:
 		return "no worse than stable"
 	default:
 		return "set by the provider"
@@ -219,7 +219,7 @@ func (q Query) judge(r Result, rollout string, step int, now time.Time) Check {
 			c.Detail += "; value " + number(v)
 		}
 	}
-	noPages := q.Name == rehearsal.CheckName && c.HasValue && c.Value == 0
+	noPages := q.Name == rehearse.CheckName && c.HasValue && c.Value == 0
 	if noPages && c.Verdict == Pass {
 		return c.because(donav1.AnalysisResult_CAUSE_NOTHING_COMPARED)
 	}

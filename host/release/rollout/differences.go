@@ -4,13 +4,14 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/host/release/callcounts"
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/release/verdict"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -63,9 +64,9 @@ func (c *Controller) recordDifferences(tx store.ReadTx, r *statev1.Rollout, d De
 	compared, err := callcounts.LoadComparison(tx, r.GetSpec().GetService(), r, c.o.WallClock())
 	routes := comparison.Differences(compared)
 	for _, check := range d.Checks {
-		if check.Provider == rehearsal.Provider && check.Verdict == Breach {
-			routes = append(routes, rehearsal.AllDifferences(check.Result.Took.Evidence)...)
-			r.LostContent = rehearsal.HasLostContent(check.Result.Took.Evidence)
+		if check.Provider == rehearse.Provider && check.Verdict == Breach {
+			routes = append(routes, rehearse.AcceptEntries(check.Result.Took.Evidence)...)
+			r.LostContent = rehearse.HasLostContent(check.Result.Took.Evidence)
 		}
 	}
 	routes = comparison.Entries(routes)
@@ -73,7 +74,7 @@ func (c *Controller) recordDifferences(tx store.ReadTx, r *statev1.Rollout, d De
 		return classify.Covers(routes, name) || slices.ContainsFunc(routes, func(route string) bool { return strings.HasPrefix(route, name+":") })
 	})
 	r.AllDifferences = records.Union(unlocated, routes)
-	if len(r.AllDifferences) > comparison.MaxAccepted {
+	if len(r.AllDifferences) > comparegate.MaxAccepted {
 		r.AllDifferences = decisive
 	}
 	return err

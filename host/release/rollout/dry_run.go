@@ -7,12 +7,12 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/host/internal/units"
 	"github.com/dodona-project/dodona/host/release/callcounts"
 	"github.com/dodona-project/dodona/host/release/pages"
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -22,7 +22,7 @@ import (
 // yet expanded. If the canary is being rolled out, that is the current step, and otherwise the
 // last minute. The variant that serves stands in for one that spec does not name.
 func (c *Controller) DryRunRequests(tx store.ReadTx, spec *donav1.StartRolloutRequest) (requests []*pluginv1.EvaluateRequest, err error) {
-	spec = rehearsal.WithCheck(spec)
+	spec = rehearse.WithCheck(spec)
 	var current statev1.Rollout
 	serving, err := c.servingVariant(tx, spec.Service)
 	if err := cmp.Or(err, records.LoadOptional(tx, records.Key(spec.Service), &current)); err != nil {

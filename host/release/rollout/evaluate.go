@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/host/internal/units"
 	"github.com/dodona-project/dodona/host/release/callcounts"
 	"github.com/dodona-project/dodona/host/release/callstats"
@@ -20,8 +19,9 @@ import (
 	"github.com/dodona-project/dodona/host/release/verdict"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
-	"github.com/dodona-project/dodona/internal/spec/backend"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
+	"github.com/dodona-project/dodona/internal/spec/placeholder"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -150,7 +150,7 @@ func (c *Controller) ask(ctx context.Context, key evalKey, q Query, e *evaluator
 	if err != nil {
 		result.Took = Measurement{Verdict: Missing, Detail: why(err), State: req.GetState(), privateState: e.private, failed: true}
 	}
-	if comparison.IsGate(req.GetQuery()) && !result.Took.failed {
+	if comparegate.IsCheck(req.GetQuery()) && !result.Took.failed {
 		result.summarize(q, req, c.gateReplaced())
 	}
 	e.state, e.private = result.Took.State, result.Took.privateState
@@ -210,10 +210,10 @@ func (c *Controller) request(tx store.ReadTx, key evalKey, r *statev1.Rollout, s
 	}
 	plan, q := planOf(r.GetSpec()), asked(r.GetSpec(), key.query)
 	req.InstanceId, req.Query, req.State = fmt.Sprintf("%s:%d", r.GetId(), key.query), q, state
-	if comparison.IsGate(q) && r.GetControlSplit() {
+	if comparegate.IsCheck(q) && r.GetControlSplit() {
 		req.StepPercent = verdict.ControlShare / units.PerPercent
 	}
-	if q.GetProvider() != verdict.SequentialProvider && !comparison.IsGate(q) {
+	if q.GetProvider() != verdict.SequentialProvider && !comparegate.IsCheck(q) {
 		if err := c.addTargets(tx, req, r.GetSpec()); err != nil {
 			return nil, err
 		}
@@ -230,7 +230,7 @@ func (c *Controller) addTargets(tx store.ReadTx, req *pluginv1.EvaluateRequest, 
 	var errs [5]error
 	var apart bool
 	addresses := func(variant, other string) (list []string, err error) {
-		if rehearsal.IsCheck(req.Query) {
+		if rehearse.IsCheck(req.Query) {
 			list, apart, err = c.variants.ComparableAddresses(tx, req.Service, variant, other)
 			return list, err
 		}
@@ -250,7 +250,7 @@ func (c *Controller) addTargets(tx store.ReadTx, req *pluginv1.EvaluateRequest, 
 // expandQuery replaces the placeholders in the query text. A stored query may have unknown ones,
 // which its plugin gets as they are.
 func (c *Controller) expandQuery(req *pluginv1.EvaluateRequest) {
-	req.Query.Query, _ = backend.Expand(req.Query.Query, backend.Placeholders(req, c.o.WallClock()), nil)
+	req.Query.Query, _ = placeholder.Expand(req.Query.Query, placeholder.Values(req, c.o.WallClock()), nil)
 }
 
 // call expands the query and evaluates it, within the query's timeout and slack.

@@ -5,11 +5,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/host/internal/units"
 	"github.com/dodona-project/dodona/host/release/callstats"
 	"github.com/dodona-project/dodona/host/release/verdict"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -80,7 +80,7 @@ func (s State) input(e Evidence, now time.Time) *verdict.Input {
 	if i := in.Plan.ComparisonQuery(); i >= 0 && i < len(e.Results) {
 		in.Comparison = e.Results[i].comparison(s.Plan.Queries[i], now)
 	}
-	if i := slices.IndexFunc(s.Plan.spec.GetAnalysis(), rehearsal.IsCheck); i >= 0 && i < len(e.Results) {
+	if i := slices.IndexFunc(s.Plan.spec.GetAnalysis(), rehearse.IsCheck); i >= 0 && i < len(e.Results) {
 		in.Rehearsal = e.Results[i].rehearsal()
 	}
 	return in

@@ -7,7 +7,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/release/verdict"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -76,7 +76,7 @@ func (c *Controller) Unattended(service string) bool {
 func (c *Controller) noteAttended(service string, r *statev1.Rollout, err error) {
 	plugins, known := c.o.Analyzer.(availability)
 	for _, q := range r.GetSpec().GetAnalysis() {
-		isGate := q.Provider == comparison.Provider || q.Provider == verdict.SequentialProvider
+		isGate := q.Provider == comparegate.Provider || q.Provider == verdict.SequentialProvider
 		if known && isGate && !q.Advisory {
 			err = cmp.Or(err, plugins.Available(q.Provider))
 		}

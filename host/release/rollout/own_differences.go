@@ -6,12 +6,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/host/internal/text"
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -23,7 +24,7 @@ import (
 // only with a route, or a check that calls its failure "slow" would turn off the comparison of
 // latencies. The built-in checks have no own differences, because they do not name every failure.
 func qualify(q *donav1.AnalysisQuery, name string) string {
-	builtInCheck := q.GetProvider() == comparison.Provider || q.GetProvider() == rehearsal.Provider
+	builtInCheck := q.GetProvider() == comparegate.Provider || q.GetProvider() == rehearse.Provider
 	if builtInCheck || isBuiltInOnRoute(name) {
 		return name
 	}

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/host/internal/text"
 	"github.com/dodona-project/dodona/host/internal/units"
 	"github.com/dodona-project/dodona/host/release/verdict"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -158,7 +158,7 @@ func advisoryResults(checks []Check) string {
 // quoteOwnChecks lists the results of the user's checks that decide in place of the comparison.
 func quoteOwnChecks(checks []Check) (quotes string) {
 	for _, c := range checks {
-		builtIn := c.Provider == verdict.Provider || c.Name == rehearsal.CheckName
+		builtIn := c.Provider == verdict.Provider || c.Name == rehearse.CheckName
 		if !c.advisory && !builtIn {
 			quotes += fmt.Sprintf("; %s reported: %s", c.Name, c.Detail)
 		}

@@ -7,7 +7,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/release/pages"
 	"github.com/dodona-project/dodona/host/release/records"
@@ -42,12 +41,12 @@ func checkRehearsal(req *donav1.StartRolloutRequest) error {
 	if missing := records.BakeObstacle(req); missing != "" && req.GetBakeSeconds() > 0 {
 		return refusal.Field("bake_seconds", "requires %s", missing)
 	}
-	hasCheck := slices.ContainsFunc(req.GetAnalysis(), rehearsal.IsCheck)
-	nameTaken := slices.ContainsFunc(req.GetAnalysis(), func(q *donav1.AnalysisQuery) bool { return q.GetName() == rehearsal.CheckName })
+	hasCheck := slices.ContainsFunc(req.GetAnalysis(), rehearse.IsCheck)
+	nameTaken := slices.ContainsFunc(req.GetAnalysis(), func(q *donav1.AnalysisQuery) bool { return q.GetName() == rehearse.CheckName })
 	switch {
 	case !req.GetRehearse(), hasCheck:
 	case nameTaken:
-		return refusal.Field("rehearse", "adds the check %q, but another check has that name", rehearsal.CheckName)
+		return refusal.Field("rehearse", "adds the check %q, but another check has that name", rehearse.CheckName)
 	case len(req.Analysis) >= limits.AnalysisQueries:
 		return refusal.Field("rehearse", "adds a check, but there are already %d", limits.AnalysisQueries)
 	}

@@ -15,7 +15,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/internal/text"
@@ -25,8 +24,9 @@ import (
 	"github.com/dodona-project/dodona/host/release/variants"
 	"github.com/dodona-project/dodona/host/release/verdict"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -74,7 +74,7 @@ type Prepared struct {
 // error.
 func (c *Controller) CheckQueries(ctx context.Context, req *donav1.StartRolloutRequest) error {
 	if req.GetExploreLogin() != nil && req.GetService() != "" { // its check refers to a secret
-		req = rehearsal.WithCheck(req)
+		req = rehearse.WithCheck(req)
 	}
 	_, err := c.checkProviders(ctx, req)
 	return err
@@ -97,7 +97,7 @@ func (c *Controller) prepare(ctx context.Context, req *donav1.StartRolloutReques
 	if err := CheckStart(req); err != nil {
 		return nil, err
 	}
-	req = rehearsal.WithCheck(limits.WithGate(req))
+	req = rehearse.WithCheck(limits.WithGate(req))
 	away, err := c.checkProviders(ctx, req)
 	if err != nil {
 		return nil, err
@@ -177,8 +177,8 @@ func (c *Controller) checkProviders(ctx context.Context, req *donav1.StartRollou
 			// It must not prevent a start. A template was validated when it was applied.
 		case errors.Is(err, ErrUnknownProvider):
 			return nil, refusal.Field(at+".provider", "is %s: no analysis plugin has that name on host %s", limits.Quote(providerOf(q)), c.o.HostID)
-		case errors.As(err, &bad) && rehearsal.HasOwnSecret(q, req.GetService()):
-			return nil, refusal.Field("explore_login", "requires the password in plugins.analysis.%s.secrets.%s, in the configuration of host %s", rehearsal.Provider, req.GetService(), c.o.HostID)
+		case errors.As(err, &bad) && rehearse.HasOwnSecret(q, req.GetService()):
+			return nil, refusal.Field("explore_login", "requires the password in plugins.analysis.%s.secrets.%s, in the configuration of host %s", rehearse.Provider, req.GetService(), c.o.HostID)
 		case errors.As(err, &bad):
 			return nil, refusal.Field(at+".config", "is invalid for %s: %s", limits.Quote(providerOf(q)), violations(bad))
 		case err != nil:
@@ -398,7 +398,7 @@ const usualLifetime = 30 * time.Minute
 // usualBefore returns stable's calls before a rollout with the compare gate. The preceding rollout
 // may have harmed stable, so soon after one, its own record is used.
 func usualBefore(tx store.ReadTx, spec *donav1.StartRolloutRequest, before *scene) (*statev1.Histogram, error) {
-	if !comparison.Selected(spec) {
+	if !comparegate.Selected(spec) {
 		return nil, nil
 	}
 	if before != nil && before.state.Plan.Stable == spec.GetStableVariant() {

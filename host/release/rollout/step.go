@@ -9,7 +9,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/text"
 	"github.com/dodona-project/dodona/host/internal/units"
 	"github.com/dodona-project/dodona/host/release/verdict"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -217,7 +217,7 @@ func (d *Decision) progress(s State, e Evidence, served time.Duration, now time.
 	case s.last():
 		reason, unverified := s.input(e, now).PromotionReason()
 		d.Verified, n.Unverified = !unverified, unverified
-		if comparison.SelectedAsAdvisory(s.Plan.spec) {
+		if comparegate.SelectedAsAdvisory(s.Plan.spec) {
 			reason += quoteOwnChecks(d.Checks)
 		}
 		d.move(Promote, Promoted, "dwell", reason)

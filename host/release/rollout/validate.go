@@ -11,7 +11,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/internal/units"
 	"github.com/dodona-project/dodona/host/release/verdict"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -125,10 +125,10 @@ func checkQuery(at string, q *donav1.AnalysisQuery) error {
 	if err := refusal.Check(at+".name", limits.Text(q.GetName(), limits.NameLen)); err != nil {
 		return err
 	}
-	gate := comparison.Query()
+	gate := comparegate.Query()
 	gate.Advisory = q.GetAdvisory()
 	gate.AfterPromotionSeconds = q.GetAfterPromotionSeconds() // rejected with its own error
-	if comparison.IsGate(q) && !proto.Equal(q, gate) {
+	if comparegate.IsCheck(q) && !proto.Equal(q, gate) {
 		return refusal.Field(at, "is the compare gate, which accepts only no_max_value and advisory, and requires the first")
 	}
 	provider := providerOf(q)

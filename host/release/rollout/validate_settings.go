@@ -12,10 +12,10 @@ import (
 	"github.com/dodona-project/dodona/host/release/afterpromotion"
 	"github.com/dodona-project/dodona/host/release/callcounts"
 	"github.com/dodona-project/dodona/host/release/verdict"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	"github.com/dodona-project/dodona/internal/routing/ingressrule"
-	"github.com/dodona-project/dodona/internal/spec/backend"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/placeholder"
 	"github.com/dodona-project/dodona/internal/spec/querylint"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -102,7 +102,7 @@ func checkGate(req *donav1.StartRolloutRequest) error {
 	case selected == limits.SequentialGate:
 		return refusal.Field("gate", "cannot be threshold with a check of the sequential provider, which replaces it")
 	}
-	return refusal.Field("gate", "cannot be %s with the check %q", req.Gate, comparison.CheckName)
+	return refusal.Field("gate", "cannot be %s with the check %q", req.Gate, comparegate.CheckName)
 }
 
 // checkGates validates the settings of the built-in checks.
@@ -186,19 +186,19 @@ func checkAfterPromotionSetting(at string, q *donav1.AnalysisQuery) error {
 		return refusal.Field(field, "must be at most %.0fh, got %s", afterpromotion.MaxDuration.Hours(), d)
 	case q.GetWhen() != continuous:
 		return refusal.Field(field, "has no effect on a check that runs once")
-	case comparison.IsGate(q), verdict.IsSequential(q):
+	case comparegate.IsCheck(q), verdict.IsSequential(q):
 		return refusal.Field(field, "is not supported for a built-in gate, which evaluates only the steps: use bake, or a check of your own")
 	}
 	return nil
 }
 
 func checkPlaceholders(at string, q *donav1.AnalysisQuery) error {
-	values := backend.Placeholders(nil, time.Time{})
-	if _, err := backend.Expand(q.GetQuery(), values, nil); err != nil && querylint.RejectsUnknownPlaceholders(q.GetProvider()) {
+	values := placeholder.Values(nil, time.Time{})
+	if _, err := placeholder.Expand(q.GetQuery(), values, nil); err != nil && querylint.RejectsUnknownPlaceholders(q.GetProvider()) {
 		return refusal.Field(at+".query", "has an %v", err)
 	}
 	for _, key := range []string{"numerator", "denominator"} {
-		if _, err := backend.Expand(q.GetConfig().GetFields()[key].GetStringValue(), values, nil); err != nil && providerOf(q) == defaultProvider {
+		if _, err := placeholder.Expand(q.GetConfig().GetFields()[key].GetStringValue(), values, nil); err != nil && providerOf(q) == defaultProvider {
 			return refusal.Field(at+".config."+key, "has an %v", err)
 		}
 	}
@@ -238,7 +238,7 @@ func checkNoTraffic(req *donav1.StartRolloutRequest) error {
 	case !req.GetNoTraffic():
 	case len(req.GetRoutes()) > 0 || req.GetWarmupSeconds() > 0:
 		return refusal.Field("no_traffic", "cannot be combined with routes or a warm-up, which require requests")
-	case !verdict.DecidesWithoutTraffic(req) && !comparison.Selected(req):
+	case !verdict.DecidesWithoutTraffic(req) && !comparegate.Selected(req):
 		return refusal.Field("no_traffic", "requires a check that is not advisory, or a step with approval; only the compare gate promotes on health alone")
 	}
 	return nil

@@ -6,12 +6,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/host/internal/units"
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/release/verdict"
 	"github.com/dodona-project/dodona/host/residency/coverage"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -62,7 +63,7 @@ func (in *Input) stage() string {
 		return fmt.Sprintf("step %d of %d, at %s%%", in.Rollout.StepIndex+1, len(in.Status.Steps), units.Percent(in.Share))
 	case !in.Rollout.ReadyForTests:
 		return "starting"
-	case slices.ContainsFunc(in.awaitedChecks(), func(c *donav1.AnalysisResult) bool { return c.Provider == rehearsal.Provider }):
+	case slices.ContainsFunc(in.awaitedChecks(), func(c *donav1.AnalysisResult) bool { return c.Provider == rehearse.Provider }):
 		return "rehearsal"
 	}
 	return "checks before traffic"
@@ -77,9 +78,9 @@ func (in *Input) awaitedChecks() []*donav1.AnalysisResult {
 
 func checkLabel(c *donav1.AnalysisResult) string {
 	switch c.Name {
-	case comparison.CheckName:
+	case comparegate.CheckName:
 		return "Comparison"
-	case rehearsal.CheckName:
+	case rehearse.CheckName:
 		return "Rehearsal"
 	case verdict.BoundariesName:
 		return "Boundaries"
@@ -169,7 +170,7 @@ func (in *Input) held() *finding {
 	f := &finding{level: warning, variant: in.canary(), attention: true, evidence: in.awaitedEvidence(), now: []string{in.serving()}}
 	awaited := in.awaitedChecks()
 	own := slices.IndexFunc(awaited, func(c *donav1.AnalysisResult) bool {
-		return c.Name != comparison.CheckName && c.Provider != verdict.Provider
+		return c.Name != comparegate.CheckName && c.Provider != verdict.Provider
 	})
 	switch {
 	case in.Rollout.SharedFault && in.Rollout.SharedFaultEnded:
@@ -282,7 +283,7 @@ func (in *Input) running() *finding {
 // for most of a step.
 func (in *Input) failedAttempts() (lines []*evidence) {
 	for _, c := range in.awaitedChecks() {
-		if c.Name != comparison.CheckName && c.Provider != verdict.Provider && c.CheckedUnix != 0 {
+		if c.Name != comparegate.CheckName && c.Provider != verdict.Provider && c.CheckedUnix != 0 {
 			lines = append(lines, &evidence{Label: checkLabel(c), Text: withoutAdvice(c.Detail)})
 		}
 	}

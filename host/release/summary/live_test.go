@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/dodona-project/dodona/host/release/verdict"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -23,7 +23,7 @@ func TestResultOfTheEarlierStepIsNotCalledStale(t *testing.T) {
 	in := release(donav1.RolloutStatus_STATE_PROGRESSING, "")
 	in.Status.Difference = "failure:POST /save"
 	in.Status.Analysis = []*donav1.AnalysisResult{
-		{Name: comparison.CheckName, Cause: donav1.AnalysisResult_CAUSE_EARLIER_STEP, Detail: "stale: measured in another step"},
+		{Name: comparegate.CheckName, Cause: donav1.AnalysisResult_CAUSE_EARLIER_STEP, Detail: "stale: measured in another step"},
 	}
 	if s := Of(in); len(s.Evidence) != 1 || s.Evidence[0].Text != "not measured in this step yet" {
 		t.Errorf("got %v", s)

@@ -7,13 +7,14 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/host/internal/units"
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/release/verdict"
 	"github.com/dodona-project/dodona/host/residency/coverage"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -52,10 +53,10 @@ func (in *Input) compared() (lines []*evidence) {
 	var parts, passed []string
 	for _, c := range in.Status.Analysis {
 		switch {
-		case c.Verdict != donav1.Verdict_VERDICT_PASS, c.Provider == verdict.Provider, c.Name == comparison.CheckName:
-		case c.Provider == rehearsal.Provider && c.Value > 0:
+		case c.Verdict != donav1.Verdict_VERDICT_PASS, c.Provider == verdict.Provider, c.Name == comparegate.CheckName:
+		case c.Provider == rehearse.Provider && c.Value > 0:
 			parts = append(parts, count(int(c.Value), "page")+" before the first visitor")
-		case c.Provider != rehearsal.Provider && c.CheckedUnix != 0:
+		case c.Provider != rehearse.Provider && c.CheckedUnix != 0:
 			passed = append(passed, c.Name)
 		}
 	}
@@ -112,7 +113,7 @@ const maxConsoleWords = 14
 // consoleErrors quotes the rehearsal's note about an error that only the canary's pages log.
 func (in *Input) consoleErrors() (lines []*evidence) {
 	for _, c := range in.Status.Analysis {
-		if note := rehearsal.ConsoleError(c.Detail); note != "" && c.Provider == rehearsal.Provider {
+		if note := rehearse.ConsoleError(c.Detail); note != "" && c.Provider == rehearse.Provider {
 			lines = append(lines, &evidence{Label: "Console error", Text: firstWords(note, maxConsoleWords), OldText: in.stable() + ": not logged"})
 		}
 	}
@@ -269,7 +270,7 @@ func (in *Input) describeRollback() string {
 	isItsOwn := func(name string) bool { return classify.OwnName(name) == difference }
 	isOwn := classify.IsOwn(difference) || slices.ContainsFunc(slices.Concat(in.Status.Differences, in.Status.Accepted), isItsOwn)
 	symptom, route := splitDifference(difference)
-	rehearsed := breached >= 0 && in.Status.Analysis[breached].Provider == rehearsal.Provider
+	rehearsed := breached >= 0 && in.Status.Analysis[breached].Provider == rehearse.Provider
 	lostContent := symptom == classify.Empty.String() || r.LostContent
 	switch {
 	case r.ByOperator:

@@ -8,10 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	"github.com/dodona-project/dodona/internal/evidence/uncaught"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	"github.com/dodona-project/dodona/internal/text/line"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -67,7 +68,7 @@ func TestConsoleErrorOfTheRehearsalIsShown(t *testing.T) {
 	for _, state := range []donav1.RolloutStatus_State{donav1.RolloutStatus_STATE_PROGRESSING, donav1.RolloutStatus_STATE_PROMOTED} {
 		in := release(state, "")
 		in.Status.Analysis = []*donav1.AnalysisResult{
-			{Name: rehearsal.CheckName, Provider: rehearsal.Provider, Verdict: donav1.Verdict_VERDICT_PASS, Value: 3, Detail: detail},
+			{Name: rehearse.CheckName, Provider: rehearse.Provider, Verdict: donav1.Verdict_VERDICT_PASS, Value: 3, Detail: detail},
 		}
 		s := Of(in)
 		isShown := slices.ContainsFunc(s.Evidence, func(e *evidence) bool {
@@ -122,7 +123,7 @@ func TestStartThatGoesWrongIsNotOK(t *testing.T) {
 
 func TestStaleResultIsNoLackOfEvidence(t *testing.T) {
 	in := release(donav1.RolloutStatus_STATE_HOLDING, "")
-	in.Status.Analysis = []*donav1.AnalysisResult{{Name: comparison.CheckName, Cause: donav1.AnalysisResult_CAUSE_EXPIRED}}
+	in.Status.Analysis = []*donav1.AnalysisResult{{Name: comparegate.CheckName, Cause: donav1.AnalysisResult_CAUSE_EXPIRED}}
 	if s := Of(in); s.Headline != "v2 is on hold until its checks are measured again" || s.NeedsAttention {
 		t.Errorf("got %v", s)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -314,7 +315,7 @@ func (in *Input) failingSuccessor() *finding {
 		f.headline = clause("", verbOf(symptom).present) + " on " + variant
 	}
 	isNewest, checksRun := variant == in.canary(), in.Status.GetAfterPromotion().GetState() == donav1.AfterPromotionStatus_STATE_RUNNING
-	if isNewest && !checksRun && !comparison.Selected(in.Rollout.GetSpec()) {
+	if isNewest && !checksRun && !comparegate.Selected(in.Rollout.GetSpec()) {
 		f.now = append(f.now, "It will not roll back by itself, because that requires the compare gate")
 	}
 	predecessor := standby.Variant

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/host/release/callstats"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -95,7 +95,7 @@ func TestRehearsedPageHasLostItsContent(t *testing.T) {
 	for _, difference := range []string{"asset:GET /", "empty:GET /"} {
 		in := release(rolledBack, "a reason")
 		in.Status.Difference, in.Rollout.LostContent = difference, difference == "asset:GET /"
-		in.Status.Analysis = []*donav1.AnalysisResult{{Name: rehearsal.CheckName, Provider: rehearsal.Provider, Verdict: donav1.Verdict_VERDICT_BREACH}}
+		in.Status.Analysis = []*donav1.AnalysisResult{{Name: rehearse.CheckName, Provider: rehearse.Provider, Verdict: donav1.Verdict_VERDICT_BREACH}}
 		if got := Of(in).Headline; got != "v2 was rolled back, because GET / has lost its content" {
 			t.Errorf("%s: got %s", difference, got)
 		}

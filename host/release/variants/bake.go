@@ -10,7 +10,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/verdict"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -36,7 +36,7 @@ func (m *Manager) startBake(tx store.Tx, r *statev1.Rollout, forced bool) error 
 		Accepted: classify.WithoutOwn(r.Accepted), SuccessStatuses: limits.HTTPStatuses(spec.SuccessStatuses),
 	}
 	b := &statev1.Bake{Settings: settings, RolloutId: r.Id, Replaced: spec.StableVariant, FallbackSinceMs: now, DeadlineMs: now + duration, Forced: forced}
-	b.OwnGate = comparison.SelectedAsAdvisory(spec)
+	b.OwnGate = comparegate.SelectedAsAdvisory(spec)
 	// With daily releases, one rarely used route would otherwise keep the same fallback for weeks.
 	mostlyUsed := 2*len(record.Evidence.GetUnused()) <= len(record.Evidence.GetUsual())
 	outdated := mostlyUsed && now-l.Bake.GetFallbackSinceMs() >= duration

@@ -7,8 +7,8 @@ import (
 
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	"github.com/dodona-project/dodona/internal/evidence/uncaught"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -51,7 +51,7 @@ func (s suspicions) warnAboutErrors(service string, r release, errors []*statev1
 
 // uncomparedErrors returns a warning if the output of only one variant of a live rollout is read.
 func uncomparedErrors(tx store.ReadTx, service string, r *statev1.Rollout) ([]*donav1.Alert, error) {
-	if !records.Live(r) || r.GetFirstWeightsVersion() == 0 || !comparison.Selected(r.GetSpec()) {
+	if !records.Live(r) || r.GetFirstWeightsVersion() == 0 || !comparegate.Selected(r.GetSpec()) {
 		return nil, nil
 	}
 	record, err := records.LoadAppErrors(tx, service)

@@ -13,7 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/callcounts"
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -152,7 +152,7 @@ func (m *Manager) TrackRollout(tx store.Tx, r *statev1.Rollout, end Ending) erro
 		served = records.RecordProcesses(instances, tx.Now())
 	}
 	var usual *statev1.Histogram
-	if outcome == promoted && comparison.Selected(spec) {
+	if outcome == promoted && comparegate.Selected(spec) {
 		var err error
 		usual, err = callcounts.Usual(tx, spec.GetService(), spec.GetCanaryVariant())
 		if err != nil {
@@ -163,14 +163,14 @@ func (m *Manager) TrackRollout(tx store.Tx, r *statev1.Rollout, end Ending) erro
 		stable := h.keep(spec.GetStableVariant())
 		canary := h.choose(spec.GetCanaryVariant())
 		switch {
-		case outcome == noOutcome, !comparison.Selected(spec):
+		case outcome == noOutcome, !comparegate.Selected(spec):
 		case outcome == promoted, outcome == superseded:
 			h.endTests(outcome == promoted)
 		default:
 			h.Suspicions = TroubleOfStable(h.VariantHistory, spec) // this also ends the tests
 		}
 		if outcome == promoted {
-			h.GateReplaced = end.GateReplaced && comparison.Selected(spec)
+			h.GateReplaced = end.GateReplaced && comparegate.Selected(spec)
 		}
 		stable.Outcome, stable.Served = promoted, served
 		canary.Outcome, canary.RolloutId = outcome, r.GetId()
@@ -207,7 +207,7 @@ func (m *Manager) TrackRollout(tx store.Tx, r *statev1.Rollout, end Ending) erro
 		return records.SettleAppErrors(tx, spec.GetService(), spec.GetStableVariant(), spec.GetCanaryVariant(), false)
 	}
 	// A return to an earlier version is not compared, and does not make the later one's errors old.
-	err = records.SettleAppErrors(tx, spec.GetService(), spec.GetCanaryVariant(), spec.GetStableVariant(), comparison.Selected(spec))
+	err = records.SettleAppErrors(tx, spec.GetService(), spec.GetCanaryVariant(), spec.GetStableVariant(), comparegate.Selected(spec))
 	if err != nil {
 		return err
 	}

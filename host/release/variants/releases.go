@@ -15,6 +15,7 @@ import (
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	"github.com/dodona-project/dodona/internal/evidence/judge"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -122,7 +123,7 @@ func (m *Manager) releases(tx store.ReadTx, l *lineup, bake *statev1.BakeEvidenc
 // plugin is not called after the promotion, so the bake setting lets the host act on those.
 func (l *lineup) leavesToOwnCheck(r release) bool {
 	switch {
-	case comparison.SelectedAsAdvisory(r.Spec):
+	case comparegate.SelectedAsAdvisory(r.Spec):
 		return true
 	case r.phase == inBake:
 		return l.Bake.OwnGate
@@ -133,7 +134,7 @@ func (l *lineup) leavesToOwnCheck(r release) bool {
 // releaseInSteps returns the canary of the running rollout, if the gate compares it.
 func (l *lineup) releaseInSteps(tx store.ReadTx) ([]release, error) {
 	spec := l.rollout.GetSpec()
-	if !l.rollingOut() || l.rollout.GetFirstWeightsVersion() == 0 || !comparison.Selected(spec) {
+	if !l.rollingOut() || l.rollout.GetFirstWeightsVersion() == 0 || !comparegate.Selected(spec) {
 		return nil, nil
 	}
 	accepted, err := records.AcceptedIn(tx, l.rollout)
@@ -159,7 +160,7 @@ func (m *Manager) releaseOnStandby(tx store.ReadTx, l *lineup) ([]release, error
 		}
 	}
 	standby := promotion.GetSpec().GetStableVariant()
-	if !records.Promoted(promotion) || !comparison.Selected(promotion.Spec) || l.record(standby).GetStage() != retiring {
+	if !records.Promoted(promotion) || !comparegate.Selected(promotion.Spec) || l.record(standby).GetStage() != retiring {
 		return nil, nil
 	}
 	accepted, acceptedErr := records.AcceptedIn(tx, promotion)

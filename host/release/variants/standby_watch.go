@@ -12,7 +12,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/verdict"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -99,7 +99,7 @@ func (l *lineup) warnedRoutes(variant string) (routes []uint32) {
 func (l *lineup) judgesByClient(variant string) bool {
 	spec := l.rollout.GetSpec()
 	limited := slices.Contains(verdict.PlanOf(spec).LimitedSymptoms(), classify.Failure.String())
-	return spec.GetCanaryVariant() == variant && comparison.Selected(spec) && !limited
+	return spec.GetCanaryVariant() == variant && comparegate.Selected(spec) && !limited
 }
 
 // accepted lists a variant's differences that were accepted before or since its promotion.

@@ -14,7 +14,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/text"
 	"github.com/dodona-project/dodona/host/release/verdict"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -213,10 +213,10 @@ func (m *Manager) moveTraffic(tx store.Tx, actor string, l *lineup, to, note str
 // as after a promotion.
 func (l *lineup) copyGate(spec *donav1.StartRolloutRequest) {
 	t := l.template
-	if !comparison.Selected(t) || comparison.SelectedAsAdvisory(t) {
+	if !comparegate.Selected(t) || comparegate.SelectedAsAdvisory(t) {
 		return
 	}
-	spec.Analysis = []*donav1.AnalysisQuery{comparison.Query()}
+	spec.Analysis = []*donav1.AnalysisQuery{comparegate.Query()}
 	spec.MaxErrorPercent, spec.MaxErrorFraction = t.MaxErrorPercent, t.MaxErrorFraction
 	spec.FailureStatuses, spec.SuccessStatuses = t.FailureStatuses, t.SuccessStatuses
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -91,7 +91,7 @@ func (m *Manager) reviewAcceptAfterPromotion(tx store.ReadTx, l *lineup, req *do
 func (l *lineup) canAccept(req *donav1.ControlRolloutRequest) error {
 	switch {
 	case len(classify.WithoutOwn(req.Differences)) == 0:
-	case !comparison.Selected(l.template), l.rollingOut() && !comparison.Selected(l.rollout.Spec):
+	case !comparegate.Selected(l.template), l.rollingOut() && !comparegate.Selected(l.rollout.Spec):
 		return errors.New("the service does not use the compare gate")
 	case len(l.template.FailureStatuses) > 0:
 		return overrides("failure_statuses")

@@ -13,7 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/verdict"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -117,7 +117,7 @@ func checkOverride(template, spec *donav1.StartRolloutRequest) error {
 	switch added := classify.Uncovered(template.Accept, spec.Accept); {
 	case len(added) > 0 && len(template.FailureStatuses) > 0:
 		return overrides("failure_statuses")
-	case len(added) > 0 && !comparison.Selected(spec) && !spec.GetRehearse():
+	case len(added) > 0 && !comparegate.Selected(spec) && !spec.GetRehearse():
 		return errors.New("accept requires the compare gate or rehearse")
 	case proto.Equal(rest, template):
 		return nil
@@ -184,7 +184,7 @@ func templateApproval(t *donav1.StartRolloutRequest) error {
 // templateSafeguard returns an error if an admin added an approval, a check or a limit.
 func templateSafeguard(t *donav1.StartRolloutRequest) error {
 	for _, q := range t.GetAnalysis() {
-		isGate := comparison.IsGate(q) || verdict.TestsErrorLimit(q)
+		isGate := comparegate.IsCheck(q) || verdict.TestsErrorLimit(q)
 		if !isGate && !q.Advisory {
 			return overrides("the check " + limits.Quote(q.Name))
 		}

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/evidence/classify"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -46,7 +46,7 @@ func movedClient(onStable classify.Symptom) func(*Input) {
 }
 
 func TestAFailingClientIsTriedOnStableOnce(t *testing.T) {
-	in := healthy(t, comparison.Gate, "")
+	in := healthy(t, comparegate.Name, "")
 	failingEachSecond(func(int64) uint64 { return 2 }, 0)(in)
 	movedClient(classify.Failure)(in)
 	if _, exceeded := in.overLimit(); exceeded || in.failsUntriedClient() {
@@ -59,7 +59,7 @@ func TestAFailingClientIsTriedOnStableOnce(t *testing.T) {
 }
 
 func TestAnyCheckRetriesTheFullShare(t *testing.T) {
-	in := healthy(t, comparison.Gate, "")
+	in := healthy(t, comparegate.Name, "")
 	in.toLastStep()
 	in.ControlSplit, in.Share, in.FullShareFailures = true, ControlShare, in.CountFullShareFailure()
 	in.Traffic.EarlierStable = calls(30, 1000)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/release/callstats"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -39,7 +39,7 @@ func TestFewErrorsDoNotExtendOwnSteps(t *testing.T) {
 		"default steps, a blip": {"", 1, false},
 		"own steps":             {"step_seconds:15", 6, false},
 	} {
-		in := healthy(t, comparison.Gate, c.settings)
+		in := healthy(t, comparegate.Name, c.settings)
 		in.FirstStepStarted, in.Traffic.Second = now.Add(-time.Hour), now.Unix()
 		for i := range 2*c.gap + 1 {
 			call := &statev1.Observation{Second: now.Unix() - int64(2*c.gap-i), Client: uint32(1 + i), Compared: true}
@@ -55,7 +55,7 @@ func TestFewErrorsDoNotExtendOwnSteps(t *testing.T) {
 }
 
 func TestSharedOutageDoesNotEndAHold(t *testing.T) {
-	in := healthy(t, comparison.Gate, "")
+	in := healthy(t, comparegate.Name, "")
 	in.FirstStepStarted, in.Traffic.Second = now.Add(-time.Hour), now.Unix()
 	for i := range int64(150) {
 		observe := func(fails bool) *statev1.Observation {
@@ -104,7 +104,7 @@ func TestCallsAbandonedInOneStallOnlyHold(t *testing.T) {
 		{"an explicit limit", "max_error_percent:5", abandoning(20, 3), Breach, "abandoned"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			in := healthy(t, comparison.Gate, c.settings)
+			in := healthy(t, comparegate.Name, c.settings)
 			c.edit(in)
 			got, _ := in.unansweredCalls()
 			c.expect(t, got)

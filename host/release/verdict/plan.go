@@ -5,11 +5,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/host/internal/units"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -69,12 +69,12 @@ func PlanOf(spec *donav1.StartRolloutRequest) Plan {
 	switch spec.GetGate() {
 	case limits.SequentialGate:
 		p.Gate = Sequential
-	case comparison.Gate:
+	case comparegate.Name:
 		p.Gate = Compare
-		p.gateQuery = slices.IndexFunc(spec.GetAnalysis(), comparison.IsGate)
-		p.advisory = comparison.SelectedAsAdvisory(spec)
-		p.noErrorLimit = spec.GetMaxErrorPercent() == comparison.NoErrorLimit
-		p.noStepMinimum = spec.GetMinRequests() == comparison.NoStepMinimum
+		p.gateQuery = slices.IndexFunc(spec.GetAnalysis(), comparegate.IsCheck)
+		p.advisory = comparegate.SelectedAsAdvisory(spec)
+		p.noErrorLimit = spec.GetMaxErrorPercent() == comparegate.NoErrorLimit
+		p.noStepMinimum = spec.GetMinRequests() == comparegate.NoStepMinimum
 	}
 	// The checks of hangs, latency and declared routes use the default limits with every gate.
 	if p.noErrorLimit {
@@ -107,7 +107,7 @@ func TestsErrorLimit(q *donav1.AnalysisQuery) bool {
 // DecidesWithoutTraffic reports whether a rollout has a check or an approval that needs no requests.
 func DecidesWithoutTraffic(spec *donav1.StartRolloutRequest) bool {
 	decides := func(q *donav1.AnalysisQuery) bool {
-		builtIn := IsSequential(q) || comparison.IsGate(q) || rehearsal.IsCheck(q) // a rehearsal may compare nothing
+		builtIn := IsSequential(q) || comparegate.IsCheck(q) || rehearse.IsCheck(q) // a rehearsal may compare nothing
 		return !q.GetAdvisory() && !builtIn
 	}
 	return slices.ContainsFunc(spec.GetAnalysis(), decides) || slices.ContainsFunc(spec.GetSchedule(), (*donav1.RolloutStep).GetApproval)

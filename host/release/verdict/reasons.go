@@ -7,8 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -35,7 +36,7 @@ func (in *Input) timeoutAdvice(c Check) string {
 		failed += caller.Errors
 		timeouts += caller.Timeouts
 	}
-	isGate := c.Name == GateName || c.Name == comparison.CheckName || c.Provider == SequentialProvider
+	isGate := c.Name == GateName || c.Name == comparegate.CheckName || c.Provider == SequentialProvider
 	if !isGate || 2*timeouts <= failed {
 		return ""
 	}
@@ -109,7 +110,7 @@ func (in *Input) Warnings() (warnings []*donav1.Alert) {
 	if r := in.Rehearsal; r.Pages == 0 && r.Detail != "" {
 		warnings = append(warnings, alert(donav1.Alert_KIND_REHEARSAL_EMPTY, "the rehearsal is no evidence, because "+r.Detail))
 	}
-	if problem := rehearsal.LoginProblem(in.Rehearsal.Detail); problem != "" {
+	if problem := rehearse.LoginProblem(in.Rehearsal.Detail); problem != "" {
 		warnings = append(warnings, alert(donav1.Alert_KIND_LOGIN_NOT_REHEARSED, "the pages behind the login were not rehearsed: "+problem))
 	}
 	if !in.Traffic.PagesWithoutSticky {

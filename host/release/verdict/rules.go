@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -73,7 +73,7 @@ func (in *Input) overruledWarnings() (warnings []*donav1.Alert) {
 		decided, applies := rule.decide(in, Check{Detail: in.Comparison.Detail})
 		if applies && in.overrules(rule, decided) {
 			finding, _, _ := strings.Cut(decided.Detail, "; waiting ")
-			warnings = append(warnings, alert(donav1.Alert_KIND_OTHER, finding+"; this is only a warning, because your "+comparison.Provider+" plugin decides"))
+			warnings = append(warnings, alert(donav1.Alert_KIND_OTHER, finding+"; this is only a warning, because your "+comparegate.Provider+" plugin decides"))
 		}
 	}
 	return warnings

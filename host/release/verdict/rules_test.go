@@ -12,6 +12,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/callstats"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -453,7 +454,7 @@ func TestCompareRules(t *testing.T) {
 	for rule, list := range cases {
 		for _, c := range list {
 			t.Run(rule+"/"+c.name, func(t *testing.T) {
-				in := healthy(t, comparison.Gate, c.settings)
+				in := healthy(t, comparegate.Name, c.settings)
 				c.edit(in)
 				got, decidedBy := in.compareCheck(in.pluginResult())
 				c.expect(t, got)
@@ -467,7 +468,7 @@ func TestCompareRules(t *testing.T) {
 
 // pluginResult is what the built-in plugin returns with the input's assessment.
 func (in *Input) pluginResult() Check {
-	c := Check{Name: comparison.CheckName, Provider: comparison.Provider, Verdict: Missing, Detail: "the plugin's text"}
+	c := Check{Name: comparegate.CheckName, Provider: comparegate.Provider, Verdict: Missing, Detail: "the plugin's text"}
 	switch a := in.Comparison; {
 	case a.Concern == comparison.Proven:
 		c.Verdict = Breach
@@ -508,7 +509,7 @@ func TestFleetRules(t *testing.T) {
 		}
 		for _, c := range cases[rule.name] {
 			t.Run(rule.name+"/"+c.name, func(t *testing.T) {
-				in := healthy(t, comparison.Gate, c.settings)
+				in := healthy(t, comparegate.Name, c.settings)
 				c.edit(in)
 				var got Check
 				if cause, reason := in.FleetBreach(); cause == rule.name {
@@ -539,7 +540,7 @@ func TestNewCohorts(t *testing.T) {
 		"during a shared outage":   {[]func(*Input){few(comparison.Likely), serving(calls(900, 1000), calls(900, 1000))}, false},
 		"new clients still arrive": {[]func(*Input){few(comparison.Likely), func(in *Input) { in.Draw.Clients = 10 }}, false},
 	} {
-		in := healthy(t, comparison.Gate, "")
+		in := healthy(t, comparegate.Name, "")
 		for _, edit := range c.edits {
 			edit(in)
 		}
@@ -552,7 +553,7 @@ func TestNewCohorts(t *testing.T) {
 }
 
 func TestAdvisoryComparisonDecidesNothing(t *testing.T) {
-	in := healthy(t, comparison.Gate, `analysis{name:"mine" provider:"exec"}`)
+	in := healthy(t, comparegate.Name, `analysis{name:"mine" provider:"exec"}`)
 	in.Plan.Spec.Analysis[0].Advisory = true
 	in.Plan = PlanOf(in.Plan.Spec)
 	in.Comparison.Assessment = comparison.Assessment{Concern: comparison.Widespread, Difference: "not-found", Sticky: true, Requests: 100}

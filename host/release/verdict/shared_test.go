@@ -9,6 +9,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/callstats"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -115,7 +116,7 @@ func TestSharedFaults(t *testing.T) {
 			in.Pause = unrelated
 		}, false, false},
 	} {
-		in := healthy(t, comparison.Gate, "")
+		in := healthy(t, comparegate.Name, "")
 		in.observeSharedFault(30)
 		c.edit(in)
 		next, _ := in.NextPause()
@@ -143,7 +144,7 @@ func TestEndOfAPause(t *testing.T) {
 		"no traffic":               {301, nil, "is unknown", 0, 0},
 		"the clock steps":          {-60, nil, "is unknown", 0, 0},
 	} {
-		in := healthy(t, comparison.Gate, "")
+		in := healthy(t, comparegate.Name, "")
 		in.observeSharedFault(30)
 		in.Traffic.StableCalls = slices.Concat(observe(c.seconds+70, c.seconds, 30), c.during)
 		in.Pause = &statev1.CanaryPause{Symptom: "not-found", Active: true, ChangedUnix: now.Unix() - c.seconds, Confirmations: 1}
@@ -159,7 +160,7 @@ func TestEndOfAPause(t *testing.T) {
 
 func TestASymptomThatDoesNotReturnIsForgotten(t *testing.T) {
 	for seconds, want := range map[int64]uint32{70: 1, 130: 0} {
-		in := healthy(t, comparison.Gate, "")
+		in := healthy(t, comparegate.Name, "")
 		in.observeSharedFault(0)
 		in.Traffic.StableCalls = observe(seconds, 0, 0)
 		in.Pause = &statev1.CanaryPause{Symptom: "not-found", ChangedUnix: now.Unix() - seconds, Confirmations: 1}

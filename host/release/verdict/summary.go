@@ -8,6 +8,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/callstats"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -35,7 +36,7 @@ type Summary struct {
 // the plugin's detail takes the place of the host's account.
 func (s *Summary) Quote(detail string, passed bool) {
 	s.Replaced, s.Passed = true, passed
-	s.Coverage = fmt.Sprintf("your %s plugin reported: %s", comparison.Provider, text.Line(detail))
+	s.Coverage = fmt.Sprintf("your %s plugin reported: %s", comparegate.Provider, text.Line(detail))
 }
 
 // Summarize describes a request to the plugin. If the plugin passed it, nothing is suspected.

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -132,7 +132,7 @@ func TestBenchmark(t *testing.T) {
 		for _, row := range rows {
 			c, y := row.scenario, &tally{runs: map[string]int{}, rolledBack: map[string]int{}}
 			if c.trace = trace; c.gate == "" {
-				c.gate = comparison.Gate
+				c.gate = comparegate.Name
 			}
 			if c.rate > 0 {
 				c.before = min(max(time.Duration(600/c.rate)*time.Second, 15*time.Second), 20*time.Minute)

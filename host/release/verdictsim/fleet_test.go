@@ -9,7 +9,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/release/rollout"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -89,7 +89,7 @@ func TestFleetReportsAsOftenAsRequired(t *testing.T) {
 	withFleet(t, func(f *fleet) {
 		t := f.t
 		f.expectDelays(true, "without a rollout")
-		spec := defaultRollout(comparison.Gate)
+		spec := defaultRollout(comparegate.Name)
 		spec.StepSeconds, spec.StandbySeconds = 10, new(uint32(30))
 		must(t, f.rollouts.Start(t.Context(), "test", spec))
 		f.expectDelays(false, "during a rollout")
@@ -129,7 +129,7 @@ func TestDelayedFleetRollsBackAsSoon(t *testing.T) {
 			}
 			f.run(3 * time.Second)
 			f.broken = canary
-			must(f.t, f.rollouts.Start(f.t.Context(), "test", defaultRollout(comparison.Gate)))
+			must(f.t, f.rollouts.Start(f.t.Context(), "test", defaultRollout(comparegate.Name)))
 			f.runUntil(rollout.Rollback)
 			took = time.Since(f.firstFailure)
 		}, options...)

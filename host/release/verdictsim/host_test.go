@@ -27,7 +27,9 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -58,9 +60,9 @@ func (analyzer) Validate(context.Context, string, *structpb.Struct) (bool, error
 func (a analyzer) Evaluate(ctx context.Context, provider string, req *pluginv1.EvaluateRequest) (m rollout.Measurement, err error) {
 	var reply *pluginv1.EvaluateReply
 	switch provider {
-	case comparison.Provider:
+	case comparegate.Provider:
 		reply, err = comparison.Evaluate(ctx, req)
-	case rehearsal.Provider:
+	case rehearse.Provider:
 		reply = rehearsal.Run(ctx, rehearsal.Options{Transport: a.application}, req).Reply
 	case sequential.Name:
 		reply = sequential.Evaluate(sequential.Config{Limit: req.Query.Config.Fields["limit"].GetNumberValue()}, req)
@@ -69,7 +71,7 @@ func (a analyzer) Evaluate(ctx context.Context, provider string, req *pluginv1.E
 	}
 	return rollout.Measurement{
 		Verdict: rollout.Verdict(reply.GetVerdict()), Detail: reply.GetDetail(), Evidence: reply.GetEvidence(), State: reply.GetState(),
-		Value: reply.GetValue(), HasValue: provider == rehearsal.Provider && reply.GetHasValue(), Differences: reply.GetDifferences(),
+		Value: reply.GetValue(), HasValue: provider == rehearse.Provider && reply.GetHasValue(), Differences: reply.GetDifferences(),
 	}, err
 }
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/release/rollout"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -173,7 +173,7 @@ func TestWhatAPersonDecidedGetsOnlyWarnings(t *testing.T) {
 		"promote --all": withBake,
 		"an advisory comparison": func(r *donav1.StartRolloutRequest) {
 			withStandby(r)
-			r.Analysis = []*donav1.AnalysisQuery{comparison.AdvisoryQuery(), {Name: fixedGate, Provider: fixedGate, NoMaxValue: true}}
+			r.Analysis = []*donav1.AnalysisQuery{comparegate.AdvisoryQuery(), {Name: fixedGate, Provider: fixedGate, NoMaxValue: true}}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/release/rollout"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -19,10 +19,10 @@ const tolerated = "404s are fine here"
 // tolerantGate is an analyzer in which a team's plugin, which passes everything, replaces dona-compare.
 type tolerantGate struct{ analyzer }
 
-func (tolerantGate) External(provider string) bool { return provider == comparison.Provider }
+func (tolerantGate) External(provider string) bool { return provider == comparegate.Provider }
 
 func (g tolerantGate) Evaluate(ctx context.Context, provider string, req *pluginv1.EvaluateRequest) (rollout.Measurement, error) {
-	if provider == comparison.Provider {
+	if provider == comparegate.Provider {
 		return rollout.Measurement{Verdict: rollout.Pass, Detail: tolerated}, nil
 	}
 	return g.analyzer.Evaluate(ctx, provider, req)
@@ -32,7 +32,7 @@ func withTolerantGate(a analyzer) rollout.Analyzer { return tolerantGate{a} }
 
 func withAdvisoryBake(r *donav1.StartRolloutRequest) {
 	withBake(r)
-	r.Analysis = []*donav1.AnalysisQuery{comparison.AdvisoryQuery(), {Name: fixedGate, Provider: fixedGate, NoMaxValue: true}}
+	r.Analysis = []*donav1.AnalysisQuery{comparegate.AdvisoryQuery(), {Name: fixedGate, Provider: fixedGate, NoMaxValue: true}}
 }
 
 func TestOwnGateIsNotOverruledInABake(t *testing.T) {

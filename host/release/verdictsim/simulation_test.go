@@ -28,6 +28,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	"github.com/dodona-project/dodona/internal/process/backoff"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -157,7 +158,7 @@ func (s *simulation) start() {
 }
 
 func (c scenario) spec() *donav1.StartRolloutRequest {
-	spec := defaultRollout(cmp.Or(c.gate, comparison.Gate))
+	spec := defaultRollout(cmp.Or(c.gate, comparegate.Name))
 	if c.rehearse {
 		spec.Rehearse = new(true)
 	}

@@ -11,9 +11,9 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/builtin"
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/internal/spec/backend"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	"github.com/dodona-project/dodona/internal/text/secretfile"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/sdk/plugin"
@@ -53,7 +53,7 @@ func (m *Manager) settings(c *config.Config, files *secretfile.Watcher) (map[plu
 		allowLoopback(plugins.Options{Builtins: builtin.All(), Plugins: all})
 	}
 	if m.o.Config.Dev || onlyLocalClients(m.o.Config) {
-		allowLoopbackFor(all, plugins.ID{Kind: plugins.KindAnalysis, Name: rehearsal.Provider})
+		allowLoopbackFor(all, plugins.ID{Kind: plugins.KindAnalysis, Name: rehearse.Provider})
 	}
 	return all, errors.Join(r.errs...)
 }

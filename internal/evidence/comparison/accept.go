@@ -13,9 +13,6 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-// MaxAccepted limits an accept list, and the differences that are accepted for one variant.
-const MaxAccepted = 64
-
 var (
 	methodName  = regexp.MustCompile(`^([A-Z][A-Z-]* )?$`)
 	privatePath = regexp.MustCompile(`^/#[0-9a-f]{8}$`)

@@ -1,6 +1,5 @@
 // Package backend describes the HTTP servers that an administrator has configured for
-// the built-in analysis providers. The host passes them to the plugin process. It also
-// defines the placeholders of the queries that are sent to them.
+// the built-in analysis providers. The host passes them to the plugin process.
 package backend
 
 import (

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/explore"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -52,7 +52,7 @@ func RolloutSettings(r *donav1.StartRolloutRequest) []RolloutSetting {
 		Usage:       "default step duration, in whole seconds",
 		Description: "The least time that each step takes, unless it has its own `duration`. Default: `%s`.",
 	}, {
-		Field: GateField, Key: "gate", Flag: "gate", Value: &r.Gate, Choices: []string{comparison.Gate, SequentialGate, ThresholdGate}, Default: comparison.Gate, Filled: true,
+		Field: GateField, Key: "gate", Flag: "gate", Value: &r.Gate, Choices: []string{comparegate.Name, SequentialGate, ThresholdGate}, Default: comparegate.Name, Filled: true,
 		Usage:       "compare tests whether the canary is worse than stable; sequential and threshold test only its error rate",
 		Description: "The built-in check of the responses. `compare` tests whether the canary is worse than stable. `sequential` tests its error rate statistically, and `threshold` rolls back as soon as that exceeds `max_error`. Default: `%s`, or `sequential` if `analysis` has a check of that provider.",
 	}, {
@@ -97,7 +97,7 @@ func RolloutSettings(r *donav1.StartRolloutRequest) []RolloutSetting {
 		Field: "inspect", Key: "inspect", Value: &r.Inspect,
 		Description: "Also compares the kinds of successful responses and their JSON fields, and warns about new uncaught errors in the output of `dona run --inspect`. Default: the value that `dona run` last gave, or `false`.",
 	}, {
-		Field: "accept", Key: "accept", Value: &r.Accept, Max: comparison.MaxAccepted,
+		Field: "accept", Key: "accept", Value: &r.Accept, Max: comparegate.MaxAccepted,
 		Description: "Intended differences from stable, which cause no rollback, such as `not-found:GET /old` or `denied:/admin/**`.",
 	}, {
 		Field: "no_traffic", Key: "no_traffic", Flag: "no-traffic", Value: &r.NoTraffic,
@@ -161,7 +161,7 @@ func RolloutSettings(r *donav1.StartRolloutRequest) []RolloutSetting {
 		Usage:       "retire the replaced variant this long after the promotion (default 10m if the service has automatic rollouts, otherwise never)",
 		Description: "How long the replaced variant keeps running after the promotion, so that you can return to it immediately. It is then retired. Default: `10m` with `auto`, otherwise it is never retired.",
 	}, {
-		Field: "bake_seconds", Key: "bake", Value: &r.BakeSeconds, Unit: time.Second, Max: comparison.MaxBake.Seconds(),
+		Field: "bake_seconds", Key: "bake", Value: &r.BakeSeconds, Unit: time.Second, Max: comparegate.MaxBake.Seconds(),
 		Description: "Promotes a quiet site after its rehearsal, and keeps the replaced variant until visitors have used the new one, for at most this long. It implies `rehearse`, and requires the `compare` gate and either `auto` or `standby`. `0s` turns it off. Default: the value that `dona run` last gave, or `0s`.",
 	}, {
 		Field: "reshuffle", Key: "reshuffle", Flag: "reshuffle", Value: &r.Reshuffle, Default: "true", Filled: true,

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/explore"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -17,7 +17,7 @@ import (
 // fields in overrides. The resolved form has the defaults too, and the gate's check. A stored
 // template is resolved, and keeps its overrides.
 
-// Gates besides comparison.Gate. The sequential gate is the analysis provider of that name.
+// Gates besides comparegate.Name. The sequential gate is the analysis provider of that name.
 const (
 	ThresholdGate  = "threshold"
 	SequentialGate = "sequential"
@@ -73,12 +73,12 @@ func ResolveRollout(stored, request *donav1.StartRolloutRequest) *donav1.StartRo
 	if chosen := withImplied(request); chosen != nil {
 		copyWritten(r, chosen)
 		required := cmp.Or(requiredGate(chosen), r.Gate)
-		if !Overrides(chosen, GateField) && r.Gate != comparison.Gate && r.Gate != required {
+		if !Overrides(chosen, GateField) && r.Gate != comparegate.Name && r.Gate != required {
 			Omit(r, GateField) // the stored gate cannot be used with the request
 		}
 	}
 	if !Overrides(r, GateField) {
-		r.Gate = cmp.Or(requiredGate(r), comparison.Gate)
+		r.Gate = cmp.Or(requiredGate(r), comparegate.Name)
 	}
 	resolveLimits(r)
 	return WithGate(r)
@@ -138,7 +138,7 @@ func convertSteps(r *donav1.StartRolloutRequest) {
 func requiredGate(r *donav1.StartRolloutRequest) string {
 	switch gate := GateOfChecks(r); {
 	case r.GetBakeSeconds() > 0:
-		return comparison.Gate
+		return comparegate.Name
 	case gate != ThresholdGate:
 		return gate
 	}
@@ -148,18 +148,18 @@ func requiredGate(r *donav1.StartRolloutRequest) string {
 // resolveLimits removes the default limits of the other gates from the compare gate.
 func resolveLimits(r *donav1.StartRolloutRequest) {
 	switch {
-	case r.Gate == comparison.Gate:
+	case r.Gate == comparegate.Name:
 		if !Overrides(r, MaxErrorField) {
-			r.MaxErrorPercent = comparison.NoErrorLimit
+			r.MaxErrorPercent = comparegate.NoErrorLimit
 		}
 		if Overrides(r, minRequestsField) {
 			r.MinRequests = max(r.MinRequests, 1) // with every gate, a written 0 requires one request in each step
 		} else {
-			r.MinRequests = comparison.NoStepMinimum
+			r.MinRequests = comparegate.NoStepMinimum
 		}
-	case comparison.SelectedAsAdvisory(r): // only the compare gate collects one, so it gets the named gate's limits
+	case comparegate.SelectedAsAdvisory(r): // only the compare gate collects one, so it gets the named gate's limits
 		r.Analysis = WithGate(r).Analysis
-		r.Gate = comparison.Gate
+		r.Gate = comparegate.Name
 		Override(r, MaxErrorField, minRequestsField)
 	}
 }
@@ -167,8 +167,8 @@ func resolveLimits(r *donav1.StartRolloutRequest) {
 // GateOfChecks returns the gate that the checks of r select.
 func GateOfChecks(r *donav1.StartRolloutRequest) string {
 	switch {
-	case slices.ContainsFunc(r.GetAnalysis(), comparison.IsGate):
-		return comparison.Gate
+	case slices.ContainsFunc(r.GetAnalysis(), comparegate.IsCheck):
+		return comparegate.Name
 	case slices.ContainsFunc(r.GetAnalysis(), isSequential):
 		return SequentialGate
 	}
@@ -180,8 +180,8 @@ func isSequential(q *donav1.AnalysisQuery) bool { return q.GetProvider() == Sequ
 // gateCheck returns the check that runs a gate's plugin, or nil.
 func gateCheck(gate string) *donav1.AnalysisQuery {
 	switch gate {
-	case comparison.Gate:
-		return comparison.Query()
+	case comparegate.Name:
+		return comparegate.Query()
 	case SequentialGate:
 		return &donav1.AnalysisQuery{Name: "error rate", Provider: SequentialGate, NoMaxValue: true}
 	}
@@ -214,7 +214,7 @@ func WrittenSettings(template *donav1.StartRolloutRequest) *donav1.StartRolloutR
 	if len(r.Analysis) > 0 {
 		Override(r, ChecksField)
 	}
-	if r.Gate != cmp.Or(requiredGate(r), comparison.Gate) {
+	if r.Gate != cmp.Or(requiredGate(r), comparegate.Name) {
 		Override(r, GateField)
 	}
 	defaults := ResolveRollout(nil, Override(&donav1.StartRolloutRequest{Gate: r.Gate}, GateField))

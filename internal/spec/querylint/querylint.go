@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/spec/backend"
+	"github.com/dodona-project/dodona/internal/spec/placeholder"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -27,7 +27,7 @@ func CheckWarning(q *donav1.AnalysisQuery) string { return cmp.Or(QueryWarning(q
 
 // QueryWarning is CheckWarning for the query's text.
 func QueryWarning(q *donav1.AnalysisQuery) string {
-	_, err := backend.Expand(q.GetQuery(), backend.Placeholders(nil, time.Time{}), nil)
+	_, err := placeholder.Expand(q.GetQuery(), placeholder.Values(nil, time.Time{}), nil)
 	if err != nil && !RejectsUnknownPlaceholders(q.GetProvider()) {
 		return fmt.Sprintf("check %s passes on an %v", q.GetName(), err)
 	}

@@ -1,5 +1,5 @@
 // Package rehearse reads the rollout settings that concern a rehearsal, in the same way for the host
-// and for dona compare.
+// and for dona compare. It also defines the rehearsal's check, and what the host reads from its result.
 package rehearse
 
 import (

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	"github.com/dodona-project/dodona/internal/process/loopback"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -111,7 +111,7 @@ func (s *proxySetup) startRollout(client *dona.Client) (err error) {
 	return s.until("the rollout to start", func() error {
 		_, err := donav1.NewControlPlaneClient(s.conn).StartRollout(context.Background(), &donav1.StartRolloutRequest{
 			Service: s.service, StableVariant: "v1", CanaryVariant: "v2", Steps: []uint32{50, 100}, StepSeconds: 3600,
-			MaxErrorPercent: comparison.NoErrorLimit, Analysis: []*donav1.AnalysisQuery{comparison.Query()}, Rehearse: &s.generated,
+			MaxErrorPercent: comparegate.NoErrorLimit, Analysis: []*donav1.AnalysisQuery{comparegate.Query()}, Rehearse: &s.generated,
 			Inspect: &s.inspect,
 		})
 		return err

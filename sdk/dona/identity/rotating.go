@@ -118,6 +118,9 @@ func (r *Rotating) Current() (*SVID, <-chan struct{}) {
 	return r.now.Load(), r.changed
 }
 
+// Expires returns the time at which the current SVID expires or has expired.
+func (r *Rotating) Expires() time.Time { return r.now.Load().Expires() }
+
 // GetX509SVID implements x509svid.Source. If the SVID has expired, it returns an error that
 // includes the reason why renewal failed.
 func (r *Rotating) GetX509SVID() (*x509svid.SVID, error) {

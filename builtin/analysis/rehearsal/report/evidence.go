@@ -3,7 +3,8 @@ package report
 import (
 	"encoding/json"
 
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 )
 
 const (
@@ -12,26 +13,6 @@ const (
 	// maxEvidence leaves room below the plugin protocol's limit, in bytes.
 	maxEvidence = 62 << 10
 )
-
-// acceptKey is the list in the evidence that AcceptEntries reads.
-const acceptKey = "accept"
-
-// AcceptEntries returns the entries of an accept list that cover everything in a breach's evidence.
-func AcceptEntries(evidence []byte) (entries []string) {
-	var lists map[string]json.RawMessage
-	if json.Unmarshal(evidence, &lists) != nil || json.Unmarshal(lists[acceptKey], &entries) != nil {
-		return nil
-	}
-	return entries
-}
-
-const lostContentKey = "lost_content"
-
-// HasLostContent returns Result.LostContent from a breach's evidence.
-func HasLostContent(evidence []byte) (lost bool) {
-	var fields map[string]json.RawMessage
-	return json.Unmarshal(evidence, &fields) == nil && json.Unmarshal(fields[lostContentKey], &lost) == nil && lost
-}
 
 // Evidence lists paths and findings as JSON, with the first pair of pictures that fits.
 func (r *Result) Evidence() []byte {
@@ -51,10 +32,10 @@ func (r *Result) Evidence() []byte {
 	}
 	document := map[string]any{}
 	if len(r.Accept) > 0 {
-		document[acceptKey] = r.Accept[:min(len(r.Accept), comparison.MaxAccepted)]
+		document[rehearse.AcceptKey] = r.Accept[:min(len(r.Accept), comparegate.MaxAccepted)]
 	}
 	if r.LostContent {
-		document[lostContentKey] = true
+		document[rehearse.LostContentKey] = true
 	}
 	var text []byte
 	for limit := maxListed; limit > 0; limit /= 2 { // escaping can make a page's text six times as long

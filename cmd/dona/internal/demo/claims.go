@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -106,7 +106,7 @@ func stoppedByRehearsal(reply *donav1.StatusReply, before, after totals) Claim {
 	}
 	visitors, reached := after.visitors-before.visitors, after.variants[brokenPage].requests
 	switch {
-	case !strings.Contains(reply.GetRollout().GetReason(), rehearsal.CheckName):
+	case !strings.Contains(reply.GetRollout().GetReason(), rehearse.CheckName):
 		return Claim{false, brokenPage + " was not stopped by the rehearsal"}
 	case visitors == 0 || reached > 0:
 		return Claim{false, fmt.Sprintf("%d visitors arrived during the rehearsal, and %s got %d of their requests", visitors, brokenPage, reached)}

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	"github.com/dodona-project/dodona/internal/process/spawn"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -178,7 +178,7 @@ func (s *stage) releaseRepaired(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p, err := s.plugin(ctx, "analysis", comparison.Provider)
+	p, err := s.plugin(ctx, "analysis", comparegate.Provider)
 	if err != nil {
 		return err
 	}
@@ -236,7 +236,7 @@ func percents() string {
 
 // killPlugin kills the analysis plugin's process, after a look at whose it is.
 func (s *stage) killPlugin(ctx context.Context) error {
-	p, err := s.plugin(ctx, "analysis", comparison.Provider)
+	p, err := s.plugin(ctx, "analysis", comparegate.Provider)
 	if err != nil {
 		return err
 	}

@@ -16,11 +16,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	"github.com/dodona-project/dodona/internal/process/backoff"
 	"github.com/dodona-project/dodona/internal/process/childproc"
 	"github.com/dodona-project/dodona/internal/process/loopback"
 	"github.com/dodona-project/dodona/internal/process/spawn"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -241,7 +241,7 @@ func (s *stage) end(gently bool) (problems []string) {
 	}
 	s.background.Wait()
 	if gently {
-		_, err := s.plugin(context.Background(), "analysis", comparison.Provider)
+		_, err := s.plugin(context.Background(), "analysis", comparegate.Provider)
 		if err != nil {
 			problems = append(problems, err.Error())
 		}

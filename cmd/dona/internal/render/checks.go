@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -28,7 +28,7 @@ func applicableChecks(st *donav1.RolloutStatus) []*donav1.AnalysisResult {
 
 // testedNothing reports whether a check passes only because it has no limit or no input.
 func testedNothing(a *donav1.AnalysisResult) bool {
-	if a.GetName() == comparison.CheckName {
+	if a.GetName() == comparegate.CheckName {
 		return a.GetCause() == donav1.AnalysisResult_CAUSE_NOTHING_COMPARED
 	}
 	return a.GetCause() == donav1.AnalysisResult_CAUSE_NO_LIMIT || a.GetCause() == donav1.AnalysisResult_CAUSE_NOT_APPLICABLE
@@ -38,13 +38,13 @@ func testedNothing(a *donav1.AnalysisResult) bool {
 // A rehearsal that could compare nothing is SKIPPED.
 func checkResult(st *donav1.RolloutStatus, a *donav1.AnalysisResult) string {
 	switch verdict := Verdict(a.GetVerdict()); {
-	case verdict == "PASS" && a.GetName() == rehearsal.CheckName && a.GetCause() == donav1.AnalysisResult_CAUSE_NOTHING_COMPARED:
+	case verdict == "PASS" && a.GetName() == rehearse.CheckName && a.GetCause() == donav1.AnalysisResult_CAUSE_NOTHING_COMPARED:
 		return "SKIPPED"
 	case verdict != "MISSING":
 		return verdict
 	case a.GetCause() == donav1.AnalysisResult_CAUSE_RUNNING:
 		return "RUNNING"
-	case a.GetName() == comparison.CheckName && st.GetState() == donav1.RolloutStatus_STATE_PROGRESSING:
+	case a.GetName() == comparegate.CheckName && st.GetState() == donav1.RolloutStatus_STATE_PROGRESSING:
 		return "WAITING"
 	default:
 		return verdict
@@ -117,7 +117,7 @@ func (s Style) checkRows(st *donav1.RolloutStatus, checks []*donav1.AnalysisResu
 func missingNow(st *donav1.RolloutStatus) []string {
 	var out []string
 	// The comparison itself reports when it lacks requests. After a rehearsal, it may require none.
-	covered := findCheck(st, comparison.CheckName) != nil
+	covered := findCheck(st, comparegate.CheckName) != nil
 	for _, a := range applicableChecks(st) {
 		if checkResult(st, a) == "MISSING" && !a.GetAdvisory() {
 			out = append(out, Clean(a.GetName()))
@@ -141,7 +141,7 @@ func findCheck(st *donav1.RolloutStatus, name string) *donav1.AnalysisResult {
 
 // RehearsalLine is the result of a rehearsal that lets a rollout continue, or empty. st may be nil.
 func RehearsalLine(st *donav1.RolloutStatus) string {
-	a := findCheck(st, rehearsal.CheckName)
+	a := findCheck(st, rehearse.CheckName)
 	if a.GetVerdict() != donav1.Verdict_VERDICT_PASS || testedNothing(a) || Ended(st.GetState()) {
 		return ""
 	}

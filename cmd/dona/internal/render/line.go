@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -91,7 +91,7 @@ func notableChecks(st *donav1.RolloutStatus) (out []string) {
 		if a.GetDetail() != "" {
 			detail = " (" + Clean(a.GetDetail()) + ")"
 		}
-		switch gate := a.GetName() == comparison.CheckName; {
+		switch gate := a.GetName() == comparegate.CheckName; {
 		case gate && Ended(st.GetState()) && strings.Contains(st.GetReason(), a.GetDetail()): // the reason follows
 		case a.GetVerdict() == donav1.Verdict_VERDICT_BREACH:
 			out = append(out, checkName(a)+" BREACH"+detail)

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -77,7 +77,7 @@ func (s Style) summarizesAttention(st *donav1.RolloutStatus) bool {
 // checks that the summary quotes, and the passes of a rollout that has ended.
 func unsummarizedChecks(st *donav1.RolloutStatus) []*donav1.AnalysisResult {
 	return slices.DeleteFunc(applicableChecks(st), func(a *donav1.AnalysisResult) bool {
-		builtIn := a.GetName() == comparison.CheckName || a.GetName() == rehearsal.CheckName
+		builtIn := a.GetName() == comparegate.CheckName || a.GetName() == rehearse.CheckName
 		settled := Ended(st.GetState()) && a.GetVerdict() == donav1.Verdict_VERDICT_PASS && !a.GetAfterPromotion()
 		quoted := slices.ContainsFunc(st.GetSummary().GetEvidence(), func(e *donav1.ReleaseSummary_Evidence) bool { return e.GetLabel() == a.GetName() })
 		return builtIn || quoted || settled

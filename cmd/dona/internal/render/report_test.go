@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -65,7 +65,7 @@ func TestEndOfAHoldIsPrinted(t *testing.T) {
 
 func TestLineOfTheCompareGate(t *testing.T) {
 	const found = "GET /cart returned 404 for 3 of 3 visitors"
-	check := &donav1.AnalysisResult{Name: comparison.CheckName}
+	check := &donav1.AnalysisResult{Name: comparegate.CheckName}
 	st := &donav1.RolloutStatus{State: donav1.RolloutStatus_STATE_PROGRESSING, Analysis: []*donav1.AnalysisResult{check}}
 	expect := func(detail string, times int) {
 		t.Helper()

@@ -27,7 +27,7 @@ import (
 	"github.com/dodona-project/dodona/host/store/embedded"
 	"github.com/dodona-project/dodona/host/wiring/hoststore"
 	"github.com/dodona-project/dodona/host/wiring/pluginadmin"
-	"github.com/dodona-project/dodona/internal/spec/backend"
+	"github.com/dodona-project/dodona/internal/spec/placeholder"
 	"github.com/dodona-project/dodona/internal/spec/querylint"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/analysis"
@@ -140,7 +140,7 @@ func (r recipe) request(canary string) *pluginv1.EvaluateRequest {
 		Query: proto.CloneOf(r.query), Service: "shop", CanaryVariant: canary, StepStartedAt: timestamppb.New(time.Now().Add(-5 * time.Minute)),
 	}
 	var err error
-	req.Query.Query, err = backend.Expand(r.query.Query, backend.Placeholders(req, time.Now()), nil)
+	req.Query.Query, err = placeholder.Expand(r.query.Query, placeholder.Values(req, time.Now()), nil)
 	must(r.t, err)
 	return req
 }

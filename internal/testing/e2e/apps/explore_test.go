@@ -12,7 +12,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	"github.com/dodona-project/dodona/internal/testing/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -51,7 +51,7 @@ func TestExplore(t *testing.T) {
 }
 
 func startUnvisitedSite(t *testing.T, browser string, app application) *site {
-	cluster := startHost(t, fmt.Sprintf("analysis: {%s: {secrets: {%s: %s}}}", rehearsal.Provider, app.name, password))
+	cluster := startHost(t, fmt.Sprintf("analysis: {%s: {secrets: {%s: %s}}}", rehearse.Provider, app.name, password))
 	s := newSite(t, cluster, browser, app, app.name)
 	s.runFlags = []string{"--explore", "browser"}
 	owner := s.newVisitor(s.startOldVersion().address)
@@ -114,7 +114,7 @@ func (s *site) rehearsalResult(variant string) result {
 	detail := &donav1.RolloutDetail{}
 	systest.Must(s.t, protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(report, detail))
 	status := detail.GetStatus()
-	at := slices.IndexFunc(status.GetAnalysis(), func(c *donav1.AnalysisResult) bool { return c.Name == rehearsal.CheckName })
+	at := slices.IndexFunc(status.GetAnalysis(), func(c *donav1.AnalysisResult) bool { return c.Name == rehearse.CheckName })
 	if at < 0 {
 		return result{reason: status.GetReason()}
 	}

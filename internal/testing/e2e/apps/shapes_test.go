@@ -14,7 +14,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 )
 
 var (
@@ -122,7 +122,7 @@ func TestShapes(t *testing.T) {
 	for _, c := range shapeCases() {
 		tokens = append(tokens, fmt.Sprintf("%s-%s: Bearer user2", c.app.name, c.name))
 	}
-	secrets := fmt.Sprintf("analysis: {%s: {secrets: {%s}}}", rehearsal.Provider, strings.Join(tokens, ", "))
+	secrets := fmt.Sprintf("analysis: {%s: {secrets: {%s}}}", rehearse.Provider, strings.Join(tokens, ", "))
 	cluster, received := startHostWithWebhook(t, secrets)
 	var running sync.WaitGroup
 	defer running.Wait()

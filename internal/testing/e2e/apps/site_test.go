@@ -16,7 +16,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	"github.com/dodona-project/dodona/internal/testing/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -266,7 +266,7 @@ func (s *site) readVerdict(r *result) *donav1.RolloutStatus {
 	r.verdict = strings.TrimPrefix(status.GetState().String(), "STATE_")
 	r.reason, _, _ = strings.Cut(status.GetReason(), "; if that is intended")
 	r.byRehearsal = slices.ContainsFunc(status.GetAnalysis(), func(check *donav1.AnalysisResult) bool {
-		return check.Name == rehearsal.CheckName && check.Verdict == donav1.Verdict_VERDICT_BREACH
+		return check.Name == rehearse.CheckName && check.Verdict == donav1.Verdict_VERDICT_BREACH
 	})
 	return status
 }

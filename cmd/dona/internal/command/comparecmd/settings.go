@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	"github.com/dodona-project/dodona/internal/evidence/safepath"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/explore"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	"github.com/dodona-project/dodona/internal/spec/rehearse"
@@ -129,7 +130,7 @@ func rolloutFields(spec *donav1.StartRolloutRequest) strict.Fields {
 			v.Bool(spec.Inspect)
 		},
 		"accept": func(v strict.Value) {
-			v.Items(comparison.MaxAccepted, func(_ int, item strict.Value) { spec.Accept = append(spec.Accept, rehearse.ReadAccepted(item)) })
+			v.Items(comparegate.MaxAccepted, func(_ int, item strict.Value) { spec.Accept = append(spec.Accept, rehearse.ReadAccepted(item)) })
 		},
 		"warmup": func(v strict.Value) {
 			var d time.Duration

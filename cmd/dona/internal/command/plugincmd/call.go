@@ -14,8 +14,8 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/internal/spec/backend"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/placeholder"
 	"github.com/dodona-project/dodona/internal/spec/querylint"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -72,7 +72,7 @@ of the cluster, use dona apply --dry-run --run NAME. For real traffic, use dona 
 				c.check.Labels[key] = value
 			}
 			c.evaluate.CanaryAddresses = strings.Fields(c.check.EndpointAddress)
-			if q.Query, err = backend.Expand(q.Query, backend.Placeholders(c.evaluate, time.Now()), nil); err != nil {
+			if q.Query, err = placeholder.Expand(q.Query, placeholder.Values(c.evaluate, time.Now()), nil); err != nil {
 				if querylint.RejectsUnknownPlaceholders(strings.TrimPrefix(args[0], "analysis/")) {
 					return cliapp.Usagef("--query has an %v", err)
 				}

@@ -7,8 +7,8 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/site/envflags"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	"github.com/dodona-project/dodona/internal/evidence/safepath"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/explore"
 	"github.com/dodona-project/dodona/internal/text/units"
 )
@@ -27,7 +27,7 @@ func (o *options) setBake(value string) error {
 	if err != nil && value != "0" {
 		return errors.New("must be a duration, such as 24h")
 	}
-	if err := comparison.CheckBake(d); err != nil {
+	if err := comparegate.CheckBake(d); err != nil {
 		return err
 	}
 	o.Endpoint.BakeSeconds = new(uint32(d.Seconds()))

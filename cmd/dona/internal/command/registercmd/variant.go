@@ -11,12 +11,12 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp/workload"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/internal/process/backoff"
 	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -83,7 +83,7 @@ func progress(log *slog.Logger, rehearse bool, stop context.CancelCauseFunc) fun
 
 // lacksRehearsal reports whether a variant's automatic rollout is running without that check.
 func lacksRehearsal(v *donav1.VariantStatus) bool {
-	isRehearsal := func(result *donav1.AnalysisResult) bool { return result.GetName() == rehearsal.CheckName }
+	isRehearsal := func(result *donav1.AnalysisResult) bool { return result.GetName() == rehearse.CheckName }
 	rollingOut := v.GetAutomatic() && v.GetState() == donav1.VariantStatus_STATE_ROLLING_OUT
 	return rollingOut && !slices.ContainsFunc(v.GetRollout().GetAnalysis(), isRehearsal)
 }

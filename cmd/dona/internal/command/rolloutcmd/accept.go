@@ -8,12 +8,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -104,7 +104,7 @@ func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest
 			next = "cannot read its state: " + err.Error()
 		}
 		line := fmt.Sprintf("%s: accepted %s for %s", request.Service, cmp.Or(strings.Join(accepted, ", "), "the difference"), variant)
-		if len(request.Differences) == 0 && rollout.GetBreachedCheck() == rehearsal.CheckName {
+		if len(request.Differences) == 0 && rollout.GetBreachedCheck() == rehearse.CheckName {
 			line += ", and any other page on which the rehearsal found that symptom"
 		}
 		return []string{

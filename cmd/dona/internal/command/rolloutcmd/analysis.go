@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	"github.com/dodona-project/dodona/internal/text/units"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -179,7 +179,7 @@ func (q *queryFlags) parse(a *cliapp.App) ([]*donav1.AnalysisQuery, error) {
 		switch {
 		case byName[name] != nil:
 			byName[name].Advisory = true
-		case name == comparison.Gate, name == comparison.CheckName:
+		case name == comparegate.Name, name == comparegate.CheckName:
 			advisoryComparison = true
 		default:
 			return nil, cliapp.Usagef("--advisory refers to %s, which no --query or --provider defines", limits.Quote(name))
@@ -202,7 +202,7 @@ func (q *queryFlags) parse(a *cliapp.App) ([]*donav1.AnalysisQuery, error) {
 	if !advisoryComparison {
 		return out, err
 	}
-	return append(slices.DeleteFunc(out, comparison.IsGate), comparison.AdvisoryQuery()), err
+	return append(slices.DeleteFunc(out, comparegate.IsCheck), comparegate.AdvisoryQuery()), err
 }
 
 func parseNumber(text string) (float64, error) {

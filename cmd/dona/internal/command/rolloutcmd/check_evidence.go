@@ -10,10 +10,10 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/spec/comparegate"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -44,7 +44,7 @@ func isGate(check *donav1.AnalysisResult) bool {
 
 // hasOwnReport reports whether the summary and the report already present a check's JSON.
 func hasOwnReport(check *donav1.AnalysisResult) bool {
-	return check.GetName() == comparison.CheckName || check.GetName() == rehearsal.CheckName
+	return check.GetName() == comparegate.CheckName || check.GetName() == rehearse.CheckName
 }
 
 func fetchEvidence(c *cliapp.Conn, f *render.FailedCheck) error {

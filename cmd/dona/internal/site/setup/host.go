@@ -12,8 +12,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/dodona-project/dodona/builtin/analysis/rehearsal"
 	"github.com/dodona-project/dodona/host/config"
+	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	"github.com/dodona-project/dodona/internal/text/atomicfile"
 	"github.com/dodona-project/dodona/plugins/signingkey"
 )
@@ -100,13 +100,13 @@ func (p *Plan) hostChanges(open bool) (map[string]string, error) {
 		clear(changes)
 	}
 	// The application on this machine has a loopback address, which an open host does not call by default.
-	plugin, configured := c.Plugins["analysis/"+rehearsal.Provider]
+	plugin, configured := c.Plugins["analysis/"+rehearse.Provider]
 	if len(plugin.Secrets) > 0 { // the passwords of explore_login are no choice of addresses
 		configured = len(plugin.Env)+len(plugin.EnvFrom) > 0
 	}
 	rehearses := slices.ContainsFunc(p.next.serving(), func(s Settings) bool { return s.Rehearse })
 	if p.Settings.Advertise != "" && rehearses && !configured {
-		changes["plugins.analysis."+rehearsal.Provider+".env.PROBE_ALLOW"] = "loopback"
+		changes["plugins.analysis."+rehearse.Provider+".env.PROBE_ALLOW"] = "loopback"
 	}
 	if !open {
 		return changes, nil

@@ -1,4 +1,4 @@
-package backend
+package placeholder
 
 import (
 	"strings"
@@ -12,7 +12,7 @@ import (
 
 func TestExpand(t *testing.T) {
 	start := time.Unix(1_700_000_000, 0)
-	values := Placeholders(&pluginv1.EvaluateRequest{
+	values := Values(&pluginv1.EvaluateRequest{
 		Service: "web", CanaryVariant: "v2", StableVariant: "v1", StepStartedAt: timestamppb.New(start), CanaryAddresses: []string{"a:1", "[::1]:2"},
 	}, start.Add(89500*time.Millisecond))
 	const logQL = `{app="web"} | line_format "{{if .a}}{{.a | upper}}{{ else }}{{__line__}}{{end}}"`
@@ -34,7 +34,7 @@ func TestExpand(t *testing.T) {
 	if got, _ := Expand("a{{canary}}", values, strings.ToUpper); got != "aV2" {
 		t.Errorf("with an escape function: %s", got)
 	}
-	if got := Placeholders(&pluginv1.EvaluateRequest{StepStartedAt: timestamppb.New(start)}, start)["elapsed"]; got != "1s" {
+	if got := Values(&pluginv1.EvaluateRequest{StepStartedAt: timestamppb.New(start)}, start)["elapsed"]; got != "1s" {
 		t.Errorf("elapsed at the start is %s", got)
 	}
 }

@@ -1,4 +1,5 @@
-package backend
+// Package placeholder defines and expands the placeholders in the queries of rollout checks.
+package placeholder
 
 import (
 	"fmt"
@@ -20,10 +21,10 @@ var (
 	templateWord = regexp.MustCompile(`^(else|end|break|continue|now|__\w+__)$`)
 )
 
-// Placeholders returns the value of every {{name}} in the text of a check. The host expands them
+// Values returns the value of every {{name}} in the text of a check. The host expands them
 // in queries, and the built-in analysis plugins in their own settings. req may be nil.
 // In a replay, the end of the past step replaces now.
-func Placeholders(req *pluginv1.EvaluateRequest, now time.Time) map[string]string {
+func Values(req *pluginv1.EvaluateRequest, now time.Time) map[string]string {
 	if until := req.GetReplayUntil(); until != nil {
 		now = until.AsTime()
 	}

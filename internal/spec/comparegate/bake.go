@@ -1,4 +1,4 @@
-package comparison
+package comparegate
 
 import (
 	"fmt"
