@@ -24,7 +24,7 @@ import (
 // checkerProtocol is the one version of the checkers' protocol.
 const checkerProtocol = 1
 
-// Tasks are what checkers outside the hosts are given; a *check.Broker has them.
+// Tasks are what checkers outside the hosts are given; a *healthcheck.Broker has them.
 type Tasks interface {
 	Register(ctx context.Context, r healthcheck.Registration) (window uint32, err error)
 	Claim(ctx context.Context, c healthcheck.Claim) (tasks []healthcheck.Task, next time.Duration, err error)

@@ -24,7 +24,7 @@ import (
 	"github.com/dodona-project/dodona/plugins/probe"
 )
 
-// Pool implements check.Reducer: proxies are checked, and what that comes to is
+// Pool implements healthcheck.Reducer: proxies are checked, and what that comes to is
 // decided by host/pool/health at each observation. Each level of an upstream is a
 // scope, with its own schedule; the scopes of an upstream share its bound on checks
 // under way.

@@ -10,7 +10,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 )
 
-// Plane implements check.Plane: a service whose policy has a probe has its
+// Plane implements healthcheck.Plane: a service whose policy has a probe has its
 // endpoints checked.
 var _ healthcheck.Plane = (*Plane)(nil)
 

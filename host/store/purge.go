@@ -1,8 +1,5 @@
 package store
 
-// This file deletes the records that a store index lists. Packages service, rollout and
-// delivery call it.
-
 // PurgeIndex removes up to limit members of an index (all if 0) and their records, whose keys
 // are prefix plus the member. It returns how many it removed.
 func PurgeIndex(tx Tx, index, prefix string, limit int) (int, error) {

@@ -10,10 +10,10 @@ import (
 	"sync/atomic"
 )
 
-// This file identifies a caller across restarts. dona proxy passes an [ListenerID] to the SDK, which
+// This file identifies a caller across restarts. dona proxy passes a [ListenerID] to the SDK, which
 // otherwise makes its own. It is sent with watches and reports, so that the hosts stop waiting for the previous process.
 
-// An ListenerID is a hash of a machine and a listen address. It is empty if nil, and until Set.
+// A ListenerID is a hash of a machine and a listen address. It is empty if nil, and until Set.
 type ListenerID struct{ hash atomic.Pointer[string] }
 
 // Set records the address on which this process listens.

@@ -9,7 +9,7 @@ import (
 )
 
 // This file defines what hosts put into the SVIDs that they issue, for the clients
-// that read it. It is not a stable API.
+// that read it.
 
 const (
 	// Organization is the subject of every SVID that a host issues.

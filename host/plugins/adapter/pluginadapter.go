@@ -87,7 +87,7 @@ func (p *Probes) Check(ctx context.Context, name string, config *structpb.Struct
 	return p.Recent.Check(ctx, p.facade, name, config, req)
 }
 
-// Names implements check.Namer.
+// Names implements healthcheck.Namer.
 func (p *Probes) Names() []string { return p.host.Names(plugins.KindProbe) }
 
 // Validate checks that a probe exists and accepts config.

@@ -2,7 +2,7 @@
 // disappears without shutting down. Package api calls [Registry], and every host runs a [Monitor].
 // Package admission calls [Environments].
 //
-// It reads the registrations that packages pool and check store, which hosts of every release
+// It reads the registrations that packages pool and healthcheck store, which hosts of every release
 // renew, and never changes them.
 package members
 

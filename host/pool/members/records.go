@@ -28,7 +28,7 @@ const recordIndex = "member"
 func recordKey(name string) string          { return "member/" + name }
 func nameOf(r *statev1.MemberRecord) string { return kindNames[r.Kind] + "/" + r.Id }
 
-// Packages pool and check write these.
+// Packages pool and healthcheck write these.
 const (
 	workerIndex  = "pool/workers"
 	checkerIndex = "checker"

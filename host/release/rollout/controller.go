@@ -242,11 +242,11 @@ func (c *Controller) failed(ctx context.Context, op, service string, err error) 
 	c.log.Error("cannot reconcile rollouts; retrying at the next tick", "op", op, "service", service, "error", err)
 }
 
-// errWithdrawal is rollouts.ErrNeedsDurable for a transition that only takes traffic from the canary.
+// errWithdrawal is records.ErrNeedsDurable for a transition that only takes traffic from the canary.
 var errWithdrawal = fmt.Errorf("%w", records.ErrNeedsDurable)
 
 // updateAsRequired runs fn in a best-effort transaction, and again in a durable one if it
-// returns rollouts.ErrNeedsDurable.
+// returns records.ErrNeedsDurable.
 func (c *Controller) updateAsRequired(ctx context.Context, fn func(store.Tx, store.Durability) error) error {
 	err := c.o.Store.Update(ctx, store.Soft, func(tx store.Tx) error { return fn(tx, store.Soft) })
 	if errors.Is(err, records.ErrNeedsDurable) {

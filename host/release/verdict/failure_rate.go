@@ -34,7 +34,7 @@ const (
 // A tolerance separates the new version's ordinary failures from too many.
 type tolerance struct {
 	usual    float64 // the rate that a period's failures must be improbable for
-	surprise float64 // how improbable; see tally.Rate.Surprise
+	surprise float64 // how improbable; see callstats.Rate.Surprise
 	limit    float64 // the rate that they must exceed
 	seconds  int     // how many seconds must contain one
 }

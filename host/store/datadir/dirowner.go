@@ -8,8 +8,7 @@ import (
 )
 
 // This file gives the files that root creates in a host's data directory to that
-// directory's owner, so that the host can open them after a restore or a check under sudo. The
-// store, the backup reader and package datadir call it.
+// directory's owner, so that the host can open them after a restore or a check under sudo.
 //
 // A failure to change the owner is ignored: root may lack that right, as on NFS, and the host
 // reports a file that it cannot open.

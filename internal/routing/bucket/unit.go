@@ -1,7 +1,5 @@
 package bucket
 
-// This file has what the SDK's packages share about units (targeting keys).
-
 // UnknownUnit stands for an OpenFeature targeting key that is not a string. A flag evaluation fails if
 // it depends on the unit: treating the request as anonymous would let it pass a rule that excludes
 // its key. No valid unit has a zero byte.

@@ -1,5 +1,5 @@
 // Package querylint finds likely mistakes in the queries of rollout checks, for the host and
-// the CLI. It is separate from inputlint, because the SDK must not import package backend.
+// the CLI.
 package querylint
 
 import (

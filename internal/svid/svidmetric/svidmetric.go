@@ -1,5 +1,5 @@
 // Package svidmetric exports the expiry of a program's own certificate, for the host, dona
-// proxy, the gateway and the checker. It is not a stable API.
+// proxy, the gateway and the checker.
 package svidmetric
 
 import (

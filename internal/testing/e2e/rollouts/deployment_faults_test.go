@@ -1,6 +1,6 @@
 //go:build faults
 
-package records
+package rollouts
 
 import (
 	"fmt"

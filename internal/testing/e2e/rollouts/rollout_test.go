@@ -1,6 +1,6 @@
-// Package records tests canary rollouts and deployments on a dona-host process, with
+// Package rollouts tests canary rollouts and deployments on a dona-host process, with
 // failing analysis providers, crashes and a full store.
-package records
+package rollouts
 
 import (
 	"fmt"

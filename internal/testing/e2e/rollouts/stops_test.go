@@ -1,6 +1,6 @@
 //go:build linux
 
-package records
+package rollouts
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package records
+package rollouts
 
 import (
 	"context"
