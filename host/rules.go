@@ -2,8 +2,8 @@ package host
 
 import (
 	"github.com/dodona-project/dodona/host/cluster/rules"
+	"github.com/dodona-project/dodona/host/fsck/rulekinds"
 	"github.com/dodona-project/dodona/host/service"
-	"github.com/dodona-project/dodona/host/wiring/rulekinds"
 )
 
 // newKeeper has a plane of its own, because a host on standby needs it to adopt a store.

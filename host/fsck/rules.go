@@ -6,10 +6,10 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/dodona-project/dodona/host/cluster/rules"
+	"github.com/dodona-project/dodona/host/fsck/rulekinds"
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/host/wiring/rulekinds"
 )
 
 // RuleWarnings compares a recovered store with the copy of the rules in a stopped host's data

@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/dodona-project/dodona/internal/client"
-	"github.com/dodona-project/dodona/internal/client/donatest"
+	"github.com/dodona-project/dodona/internal/testing/donatest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 )

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/client/cache"
-	"github.com/dodona-project/dodona/internal/client/donatest"
 	"github.com/dodona-project/dodona/internal/routing/bucket"
+	"github.com/dodona-project/dodona/internal/testing/donatest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 )

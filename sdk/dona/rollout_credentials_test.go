@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/dodona-project/dodona/internal/client/donatest"
 	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/testing/donatest"
 	"github.com/dodona-project/dodona/internal/testing/svidtest"
 	"github.com/dodona-project/dodona/internal/testing/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"

@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/client"
-	"github.com/dodona-project/dodona/internal/client/donatest"
+	"github.com/dodona-project/dodona/internal/testing/donatest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 )

@@ -19,6 +19,7 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/cluster"
 	"github.com/dodona-project/dodona/host/cluster/rules"
+	"github.com/dodona-project/dodona/host/fsck/rulekinds"
 	"github.com/dodona-project/dodona/host/internal/alarm"
 	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/residency/boundaries"
@@ -28,7 +29,6 @@ import (
 	"github.com/dodona-project/dodona/host/store/embedded"
 	"github.com/dodona-project/dodona/host/store/redis"
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
-	"github.com/dodona-project/dodona/host/wiring/rulekinds"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

@@ -14,10 +14,10 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/cluster/rules"
+	"github.com/dodona-project/dodona/host/fsck/rulekinds"
 	"github.com/dodona-project/dodona/host/identity/access"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/host/wiring/rulekinds"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )

@@ -24,8 +24,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/dodona-project/dodona/internal/client/donatest"
 	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/testing/donatest"
 	"github.com/dodona-project/dodona/internal/testing/svidtest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"

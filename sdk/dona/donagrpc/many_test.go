@@ -21,7 +21,7 @@ import (
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/stats"
 
-	"github.com/dodona-project/dodona/internal/client/donatest"
+	"github.com/dodona-project/dodona/internal/testing/donatest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/digest"

@@ -12,7 +12,7 @@ import (
 	"github.com/cucumber/godog"
 	of "github.com/open-feature/go-sdk/openfeature"
 
-	"github.com/dodona-project/dodona/internal/client/donatest"
+	"github.com/dodona-project/dodona/internal/testing/donatest"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/donaof"
 )

@@ -12,8 +12,8 @@ import (
 	"github.com/cucumber/godog"
 	of "github.com/open-feature/go-sdk/openfeature"
 
-	"github.com/dodona-project/dodona/internal/client/donatest"
 	"github.com/dodona-project/dodona/internal/spec/flagrule"
+	"github.com/dodona-project/dodona/internal/testing/donatest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/donaof"

@@ -17,7 +17,7 @@ import (
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 	tracev1 "go.opentelemetry.io/proto/otlp/trace/v1"
 
-	"github.com/dodona-project/dodona/internal/client/donatest"
+	"github.com/dodona-project/dodona/internal/testing/donatest"
 	"github.com/dodona-project/dodona/internal/testing/otlptest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/client/donatest"
+	"github.com/dodona-project/dodona/internal/testing/donatest"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 )
 

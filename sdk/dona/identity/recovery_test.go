@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/client/donatest"
 	"github.com/dodona-project/dodona/internal/svid"
+	"github.com/dodona-project/dodona/internal/testing/donatest"
 	"github.com/dodona-project/dodona/internal/testing/svidtest"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
