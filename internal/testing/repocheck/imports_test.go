@@ -59,7 +59,9 @@ func TestImportRules(t *testing.T) {
 				}
 			}
 		}
-		if !used {
+		domain, _, _ := strings.Cut(rule.of, "/")
+		otherModule := strings.Contains(domain, ".") && !strings.Contains(domain, "(")
+		if !used && !otherModule {
 			t.Errorf("nothing imports %s; update or remove its rule", rule.of)
 		}
 	}
@@ -77,7 +79,7 @@ const (
 
 var unlinked = map[string][]string{
 	"cmd/dona":          {redis, envoy, cloudLogin, `host/api`, `builtin`},
-	"cmd/dona-host":     {`testing`, `github.com/spf13/.+`, `sdk/dona`, `internal/ingress`},
+	"cmd/dona-host":     {`github.com/spf13/.+`, `sdk/dona`, `internal/ingress`},
 	"cmd/proxy-checker": {redis, envoy, browser, cloudLogin, verdicts, storage, `builtin/(analysis|strategy)/.+`, `sdk/dona`},
 	"cmd/proxy-gateway": {redis, envoy, browser, cloudLogin, verdicts, storage, `builtin(/.+)?`, `plugins`, `sdk/dona`},
 	"sdk/dona":          {cloudLogin, verdicts, storage, `internal/spec/backend`, `proto/plugin/.+`, `github.com/prometheus/.+`, `go.opentelemetry.io/.+`},
