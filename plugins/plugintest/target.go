@@ -36,9 +36,16 @@ func Command(path string, args ...string) Target {
 	return Target{name: path, path: path, args: args}
 }
 
+type (
+	// ID names a plugin by its fields Kind and Name.
+	ID = plugins.ID
+	// Kind is "strategy", "analysis" or "probe".
+	Kind = plugins.Kind
+)
+
 // Builtin returns a target that runs a built-in plugin. exe is the path of a program that calls
 // [plugins.Dispatch] at startup, such as dona-host.
-func Builtin(exe string, id plugins.ID) Target {
+func Builtin(exe string, id ID) Target {
 	return Target{name: "built-in " + id.String(), path: exe, args: plugins.BuiltinArgs(id), part: true}
 }
 

@@ -86,3 +86,18 @@ func BenchmarkWholeDecision(b *testing.B) {
 	}
 	b.ReportMetric(float64(c.Stats().Dropped-before)/float64(b.N), "dropped/op")
 }
+
+// BenchmarkFlag evaluates one flag for a request without a unit, so it queues no exposure.
+func BenchmarkFlag(b *testing.B) {
+	h := startHost(b)
+	h.publish(checkout(7))
+	svc := dial(b, h.address).Service("checkout")
+	ready(b, svc)
+	ctx := b.Context()
+	b.ReportAllocs()
+	for b.Loop() {
+		if _, err := svc.Flag(ctx, "use-v2", dona.Request{}); err != nil {
+			b.Fatal(err)
+		}
+	}
+}

@@ -1,5 +1,5 @@
-// Command apicheck fails if a supported Go package of a release has changed incompatibly.
-// .ci/compat runs it.
+// Command apicheck fails if a supported Go package of a release has changed incompatibly, or
+// if one exposes a type that users cannot name. .ci/compat runs it.
 //
 // Usage: apicheck RELEASED-DIR CURRENT-DIR
 package main
@@ -22,8 +22,9 @@ import (
 // supportedRow matches a row of the table in docs/guides/go-sdk.md.
 var supportedRow = regexp.MustCompile("(?m)^\\| \\[`([a-z0-9/]+)`\\]")
 
-// exposed are the packages whose types appear in those of that table, or that the manual links to.
-var exposed = []string{"./sdk/dona/decide", "./internal/routing/ingressrule", "./internal/routing/mirror", "./sdk/worker/target", "./sdk/worker/upstream"}
+// exposed are the packages whose types the others expose. They are checked even if a release's
+// table omits them.
+var exposed = []string{"./sdk/dona/decide", "./sdk/worker/target", "./sdk/worker/upstream", "./sdk/worker/fault"}
 
 func main() {
 	log.SetFlags(0)
@@ -35,7 +36,7 @@ func main() {
 		log.Fatal(err)
 	}
 	if len(breaks) > 0 {
-		log.Fatalf("these changes break the supported Go API of the previous release:\n%s", strings.Join(breaks, "\n"))
+		log.Fatalf("the supported Go API has these problems:\n%s", strings.Join(breaks, "\n"))
 	}
 }
 
@@ -44,22 +45,26 @@ func check(releasedDir, currentDir string) (breaks []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	released, err := load(releasedDir, patterns)
+	_, released, err := load(releasedDir, patterns)
 	if err != nil {
 		return nil, err
 	}
-	current, err := load(currentDir, patterns)
+	currentPatterns, err := supported(currentDir)
+	if err != nil {
+		return nil, err
+	}
+	module, current, err := load(currentDir, append(patterns, currentPatterns...))
 	if err != nil {
 		return nil, err
 	}
 	for path, old := range released {
 		for _, change := range apidiff.Changes(old, current[path]).Changes {
-			isVersion := strings.HasPrefix(change.Message, "SDKVersion: value changed") // as in every release
-			if !change.Compatible && !isVersion {
+			if !change.Compatible && !isAccepted(module, path, change.Message) {
 				breaks = append(breaks, path+": "+change.Message)
 			}
 		}
 	}
+	breaks = append(breaks, hiddenTypes(module, current)...)
 	slices.Sort(breaks)
 	return breaks, nil
 }
@@ -80,18 +85,19 @@ func supported(dir string) (patterns []string, err error) {
 	return append(patterns, exposed...), nil
 }
 
-// load type-checks packages from source, and returns them by import path. A missing one is an error.
-func load(dir string, patterns []string) (map[string]*types.Package, error) {
-	loaded, err := packages.Load(&packages.Config{Dir: dir, Mode: packages.LoadAllSyntax}, patterns...)
+// load type-checks packages of one module from source, and returns them by import path. A missing
+// one is an error.
+func load(dir string, patterns []string) (module string, byPath map[string]*types.Package, err error) {
+	loaded, err := packages.Load(&packages.Config{Dir: dir, Mode: packages.LoadAllSyntax | packages.NeedModule}, patterns...)
 	if err != nil {
-		return nil, err
+		return "", nil, err
 	}
 	if packages.PrintErrors(loaded) > 0 {
-		return nil, errors.New("cannot load the supported packages in " + dir)
+		return "", nil, errors.New("cannot load the supported packages in " + dir)
 	}
-	byPath := map[string]*types.Package{}
+	byPath = map[string]*types.Package{}
 	for _, p := range loaded {
 		byPath[p.PkgPath] = p.Types
 	}
-	return byPath, nil
+	return loaded[0].Module.Path, byPath, nil
 }

@@ -42,3 +42,36 @@ func TestOnlySupportedPackagesCanBreak(t *testing.T) {
 		t.Errorf("got %q, %v; want %q", got, err, want)
 	}
 }
+
+func TestUnsupportedNamesCanChange(t *testing.T) {
+	const file = "sdk/dona/decide/p.go"
+	got, err := check(
+		module(t, map[string]string{file: "package p\ntype Program struct{ A int }\nfunc (*Program) B() {}\nfunc Programs() {}\n"}),
+		module(t, map[string]string{file: "package p\ntype Program struct{}\n"}))
+	want := []string{"m/sdk/dona/decide: Programs: removed"}
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %q, %v; want %q", got, err, want)
+	}
+}
+
+func TestExposedTypesHaveASupportedName(t *testing.T) {
+	dir := module(t, map[string]string{
+		"host/p.go": "package p\ntype A struct{}\ntype B struct{}\nfunc (*B) Next() *A { return nil }\ntype C struct{}\n",
+		"sdk/plugin/p.go": `package p
+import host "m/host"
+type Alias = host.B
+type Config struct{ ByName map[string][]host.A; private host.C }
+type Handle host.B
+func Serve(*host.B, func(host.C) error) {}
+`,
+	})
+	got, err := check(dir, dir)
+	want := []string{
+		"m/sdk/plugin: Alias: exposes m/host.A, which is not supported",
+		"m/sdk/plugin: Config: exposes m/host.A, which is not supported",
+		"m/sdk/plugin: Serve: exposes m/host.C, which is not supported",
+	}
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %q, %v; want %q", got, err, want)
+	}
+}

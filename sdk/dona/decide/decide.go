@@ -1,6 +1,9 @@
 // Package decide maps a snapshot and a request to an endpoint or a flag value. Package dona
-// calls it for every request and aliases its request, error and value types. The host and the
-// CLI call it to evaluate flags and explain decisions.
+// aliases its types for requests, decisions, outcomes, errors and values.
+//
+// Those types and [Explain] are supported. [Program], the Compile functions, [Caller], [Result],
+// [FlagResult], [View] and [CheckRules] are exported only for the client, the host and the CLI,
+// and any release can change them.
 //
 // [Compile] turns a snapshot into a [Program]. A decision reads only the Program: it takes no
 // lock, does not allocate, and its cost does not depend on the number of endpoints. The stages:
