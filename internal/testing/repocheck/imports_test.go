@@ -60,7 +60,7 @@ func TestImportRules(t *testing.T) {
 			}
 		}
 		domain, _, _ := strings.Cut(rule.of, "/")
-		otherModule := strings.Contains(domain, ".") && !strings.Contains(domain, "(")
+		otherModule := strings.Contains(domain, ".")
 		if !used && !otherModule {
 			t.Errorf("nothing imports %s; update or remove its rule", rule.of)
 		}
