@@ -106,7 +106,7 @@ func (h *Host) wire() error {
 		Config: h.receivers, Store: st.Store, Cluster: st.Cluster, HostID: st.HostID,
 		Alarms: &h.alarms, Active: h.activeAlarms, Logger: h.log.Named("notify"), Registerer: h.metrics,
 	})
-	plane.FlagObserver = notifier
+	plane.Flags.Observer = notifier
 	roster := watchers.New(st.Store, plane, st.Cluster)
 	var deployments *delivery.Controller
 	rollouts := rollout.New(rollout.Options{

@@ -243,7 +243,7 @@ func (s *ControlPlane) GetAttestation(ctx context.Context, req *donav1.Attestati
 
 // SetFlag sets or deletes a flag.
 func (s *ControlPlane) SetFlag(ctx context.Context, req *donav1.SetFlagRequest) (*donav1.Empty, error) {
-	return &donav1.Empty{}, s.Plane.SetFlag(ctx, actor(ctx), req)
+	return &donav1.Empty{}, s.Plane.Flags.Set(ctx, actor(ctx), req)
 }
 
 // SetServicePolicy changes residency, strategy and probe.

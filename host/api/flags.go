@@ -10,7 +10,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/apply"
 	"github.com/dodona-project/dodona/host/internal/refusal"
-	"github.com/dodona-project/dodona/host/service/flaghistory"
+	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	"github.com/dodona-project/dodona/internal/spec/limits"
@@ -35,16 +35,16 @@ func (s *flagsServer) ListFlags(ctx context.Context, req *donav1.ListFlagsReques
 	if err := refusal.Check("service", limits.Service(req.Service)); err != nil {
 		return nil, err
 	}
-	var flags []*statev1.FlagState
+	var states []*statev1.FlagState
 	reply, wall := &donav1.ListFlagsReply{}, s.c.Wall()
 	err := s.c.Store.View(ctx, func(tx store.ReadTx) (err error) {
-		if flags, err = s.selectFlags(tx, req); err == nil {
-			reply.Flags, err = s.c.Plane.FlagDetails(tx, flags, wall)
+		if states, err = s.selectFlags(tx, req); err == nil {
+			reply.Flags, err = flags.Details(tx, states, wall)
 		}
 		return err
 	})
 	if err == nil && req.Flag != "" {
-		reply.Flags[0].Definition, reply.Flags[0].DefinitionJson = renderFlag(flags[0].Rule, flags[0].Info)
+		reply.Flags[0].Definition, reply.Flags[0].DefinitionJson = renderFlag(states[0].Rule, states[0].Info)
 	}
 	return reply, err
 }
@@ -54,9 +54,9 @@ func (s *flagsServer) selectFlags(tx store.ReadTx, req *donav1.ListFlagsRequest)
 		return nil, cmp.Or[error](err, refusal.New(refusal.NotFound, "service %s not found", req.Service))
 	}
 	if req.Flag == "" {
-		return s.c.Plane.FlagStates(tx, req.Service)
+		return flags.States(tx, req.Service)
 	}
-	flag, err := s.c.Plane.FlagState(tx, req.Service, req.Flag)
+	flag, err := flags.State(tx, req.Service, req.Flag)
 	return []*statev1.FlagState{flag}, err
 }
 
@@ -72,7 +72,7 @@ func (s *flagsServer) ListFlagChanges(ctx context.Context, req *donav1.ListFlagC
 	}
 	var changes []*statev1.FlagChangeRecord
 	err = s.c.Store.View(ctx, func(tx store.ReadTx) (err error) {
-		changes, err = s.c.Plane.FlagHistory(tx, req.Service, req.Flag)
+		changes, err = flags.History(tx, req.Service, req.Flag)
 		return err
 	})
 	reply := &donav1.ListFlagChangesReply{}
@@ -87,7 +87,7 @@ func (s *flagsServer) ListFlagChanges(ctx context.Context, req *donav1.ListFlagC
 }
 
 func (s *flagsServer) RevertFlag(ctx context.Context, req *donav1.RevertFlagRequest) (*donav1.FlagChange, error) {
-	change, notes, err := s.c.Plane.RevertFlag(ctx, actor(ctx), req)
+	change, notes, err := s.c.Plane.Flags.Revert(ctx, actor(ctx), req)
 	if err != nil {
 		return nil, err
 	}
@@ -95,14 +95,14 @@ func (s *flagsServer) RevertFlag(ctx context.Context, req *donav1.RevertFlagRequ
 }
 
 func (s *flagsServer) DeleteFlagHistory(ctx context.Context, req *donav1.DeleteFlagHistoryRequest) (*donav1.Empty, error) {
-	return &donav1.Empty{}, s.c.Plane.DeleteFlagHistory(ctx, actor(ctx), req)
+	return &donav1.Empty{}, s.c.Plane.Flags.DeleteHistory(ctx, actor(ctx), req)
 }
 
 func flagChange(c *statev1.FlagChangeRecord, notes ...string) *donav1.FlagChange {
 	if c.Action == "" {
 		notes = append(notes, "the record of this change is corrupt")
 	}
-	before, after := flaghistory.Join(c.Before), flaghistory.Join(c.After)
+	before, after := flags.JoinDefinition(c.Before), flags.JoinDefinition(c.After)
 	if !slices.Equal(c.Before.GetListsSha256(), c.After.GetListsSha256()) {
 		notes = append(notes, apply.ListChanges(before, after)...)
 	}

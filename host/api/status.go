@@ -16,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/host/residency/callerledger"
 	"github.com/dodona-project/dodona/host/residency/regions"
 	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -52,7 +53,7 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 		if reply.Stats, err = s.Rollouts.Stats(tx, name, s.Wall()); err != nil {
 			return err
 		}
-		if reply.Exposures, err = s.Plane.Exposures(tx, name, s.Wall()); err != nil {
+		if reply.Exposures, err = flags.Exposures(tx, name, s.Wall()); err != nil {
 			return err
 		}
 		if reply.Policy, err = s.Plane.Policy(tx, name); err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/replication"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -45,8 +46,8 @@ func (p *plan) execute(ctx context.Context, commit bool) error {
 		ctx = store.WithPriority(ctx, store.Critical)
 	}
 	var t transaction
-	err := p.Plane.Transact(ctx, durability, func(tx store.Tx, plane *service.Plane) error {
-		t = transaction{plan: p, tx: tx, plane: plane}
+	err := p.Plane.Flags.Transact(ctx, durability, func(tx store.Tx, w *flags.Writer) error {
+		t = transaction{plan: p, tx: tx, plane: p.Plane.Within(tx), flagWriter: w}
 		if err := t.write(ctx); err != nil || commit && len(t.rejected) == 0 {
 			return err
 		}
@@ -94,12 +95,13 @@ func (s step) isKillSwitch() bool {
 // transaction is one run of a plan. The store may run it several times.
 type transaction struct {
 	*plan
-	tx        store.Tx
-	plane     *service.Plane // bound to tx
-	rejected  []rejection
-	rolloutID string
-	aborted   func() // to call after the commit
-	deferred  bool   // the abort waits for the stable variant
+	tx         store.Tx
+	plane      *service.Plane // bound to tx
+	flagWriter *flags.Writer
+	rejected   []rejection
+	rolloutID  string
+	aborted    func() // to call after the commit
+	deferred   bool   // the abort waits for the stable variant
 }
 
 func (t *transaction) write(ctx context.Context) error {
@@ -124,7 +126,7 @@ func (t *transaction) write(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := t.note(t.plane.WriteFlags(t.tx, t.caller.Actor, flags), "flags"); err != nil {
+	if err := t.note(t.flagWriter.Write(t.caller.Actor, flags), "flags"); err != nil {
 		return err
 	}
 	if err := t.note(t.changeRollout(), variantKeys...); err != nil {

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/internal/refusal"
-	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	"github.com/dodona-project/dodona/internal/spec/strict"
@@ -65,7 +65,7 @@ func checkFlag(rule *donav1.FlagRule, info *donav1.FlagInfo) error {
 			c.Values[i] = flagrule.ImplicitName(c.Values[i])
 		}
 	}
-	return service.CheckFlag(&donav1.SetFlagRequest{Rule: f, Info: info})
+	return flags.Check(&donav1.SetFlagRequest{Rule: f, Info: info})
 }
 
 // ruleCodec binds a rule in the syntax of dona flag set --match.

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	"github.com/dodona-project/dodona/plugins"
@@ -39,8 +40,8 @@ func (a *Applier) load(tx store.ReadTx, name string) (*state, error) {
 	s.exists, errs[0] = a.Plane.Exists(tx, name)
 	s.policy, errs[1] = a.Plane.Policy(tx, name)
 	s.hold, errs[7] = a.Plane.HoldSetting(tx, name)
-	flags, err := a.Plane.FlagStates(tx, name)
-	for _, f := range flags {
+	states, err := flags.States(tx, name)
+	for _, f := range states {
 		s.flags, s.infos[f.Rule.Flag] = append(s.flags, f.Rule), f.Info
 		s.disabledByFile[f.Rule.Flag] = f.DisabledByFile
 	}

@@ -35,7 +35,7 @@ func filled(t *testing.T) store.Store {
 	plane := service.New(st, log, "h1")
 	for _, name := range []string{"pay", "web"} {
 		rule := &donav1.FlagRule{Service: name, Flag: "f"}
-		if err := plane.SetFlag(t.Context(), "local:dev", &donav1.SetFlagRequest{Rule: rule}); err != nil {
+		if err := plane.Flags.Set(t.Context(), "local:dev", &donav1.SetFlagRequest{Rule: rule}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -30,7 +30,7 @@ func (w *world) idleHost() (n *Notifier, run func()) {
 	}
 }
 
-func (w *world) changeFlags(n *Notifier, edits ...service.FlagEdit) {
+func (w *world) changeFlags(n *Notifier, edits ...flags.Edit) {
 	must(w.T, w.store.Update(w.Context(), store.Hard, func(tx store.Tx) error { return n.FlagsChanged(tx, "web", "alice", edits) }))
 }
 
@@ -67,7 +67,7 @@ func TestFlagEvents(t *testing.T) {
 	} {
 		inWorld(t, func(w *world) {
 			n, _ := w.idleHost()
-			w.changeFlags(n, service.FlagEdit{Action: c.action, Reason: "why", Before: c.before, After: c.after})
+			w.changeFlags(n, flags.Edit{Action: c.action, Reason: "why", Before: c.before, After: c.after})
 			e := w.queued(activityQueue)[0]
 			if e.Summary != "web: "+c.summary || e.Actor != "alice" || e.Reason != "why" || e.Flag.Action != c.action ||
 				e.Flag.Disabled != c.after.GetDisabled() || e.Flag.SwitchedOff != strings.HasSuffix(c.summary, " off") {
@@ -79,10 +79,10 @@ func TestFlagEvents(t *testing.T) {
 
 func TestLargeApplyAnnouncesKillSwitchesFirst(t *testing.T) {
 	inWorld(t, func(w *world) {
-		edits := make([]service.FlagEdit, 1000)
+		edits := make([]flags.Edit, 1000)
 		for i := range edits {
 			key := fmt.Sprint("f", i)
-			edits[i] = service.FlagEdit{Action: "update", Before: &donav1.FlagRule{Flag: key}, After: &donav1.FlagRule{Flag: key, Disabled: i == 999}}
+			edits[i] = flags.Edit{Action: "update", Before: &donav1.FlagRule{Flag: key}, After: &donav1.FlagRule{Flag: key, Disabled: i == 999}}
 		}
 		n, _ := w.idleHost()
 		w.changeFlags(n, edits...)
@@ -102,7 +102,7 @@ func TestActivityNeitherDisplacesNorDelaysARollback(t *testing.T) {
 		n, run := w.idleHost()
 		w.rollBack(n, "web-old")
 		for range keptEvents + 1 {
-			w.changeFlags(n, service.FlagEdit{Action: "create", After: &donav1.FlagRule{Flag: "dark"}})
+			w.changeFlags(n, flags.Edit{Action: "create", After: &donav1.FlagRule{Flag: "dark"}})
 		}
 		w.rollBack(n, "web-new")
 		if main, activity := len(w.queued(mainQueue)), len(w.queued(activityQueue)); main != 2 || activity != keptEvents {

@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/dodona-project/dodona/host/release/rollout"
-	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/internal/spec/flagrule"
 )
 
@@ -121,7 +121,7 @@ func rolloutEvent(t rollout.Transition) *event {
 
 var pastTense = map[string]string{"create": "created", "update": "updated", "delete": "deleted", "revert": "reverted"}
 
-func flagEvent(id, name, actor string, edit service.FlagEdit) *event {
+func flagEvent(id, name, actor string, edit flags.Edit) *event {
 	flag := &flagInfo{Key: cmp.Or(edit.After, edit.Before).GetFlag(), Action: edit.Action, Disabled: edit.After.GetDisabled(), SwitchedOff: switchesOff(edit)}
 	subject, change := "flag "+flag.Key, pastTense[edit.Action]
 	if segment, ok := strings.CutPrefix(flag.Key, flagrule.SegmentPrefix); ok {
@@ -135,7 +135,7 @@ func flagEvent(id, name, actor string, edit service.FlagEdit) *event {
 	return &event{ID: id, Type: typeFlag, Service: name, Summary: name + ": " + subject + " was " + change, Reason: edit.Reason, Actor: actor, Flag: flag}
 }
 
-func switchesOff(edit service.FlagEdit) bool {
+func switchesOff(edit flags.Edit) bool {
 	return edit.Before != nil && !edit.Before.Disabled && edit.After.GetDisabled()
 }
 

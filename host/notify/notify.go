@@ -21,7 +21,7 @@ import (
 	"github.com/dodona-project/dodona/host/cluster"
 	"github.com/dodona-project/dodona/host/internal/alarm"
 	"github.com/dodona-project/dodona/host/release/rollout"
-	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/store"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -116,8 +116,8 @@ func (n *Notifier) RolloutChanged(tx store.Tx, t rollout.Transition) error {
 }
 
 // FlagsChanged queues the events of one transaction, kill switches first. It too reads no record.
-func (n *Notifier) FlagsChanged(tx store.Tx, name, actor string, edits []service.FlagEdit) error {
-	ordered := slices.DeleteFunc(slices.Clone(edits), func(edit service.FlagEdit) bool { return !switchesOff(edit) })
+func (n *Notifier) FlagsChanged(tx store.Tx, name, actor string, edits []flags.Edit) error {
+	ordered := slices.DeleteFunc(slices.Clone(edits), func(edit flags.Edit) bool { return !switchesOff(edit) })
 	ordered = append(ordered, slices.DeleteFunc(slices.Clone(edits), switchesOff)...)
 	for i, edit := range ordered[:min(len(edits), maxFlagEvents)] {
 		e := flagEvent(rollout.NewID("f", tx.Now()), name, actor, edit)

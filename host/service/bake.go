@@ -8,6 +8,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/afterpromotion"
 	"github.com/dodona-project/dodona/host/release/callcounts"
 	"github.com/dodona-project/dodona/host/release/records"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -22,8 +23,8 @@ func (p *Plane) routedWeights(tx store.ReadTx, service string) (*statev1.Weights
 	}
 	var template donav1.StartRolloutRequest
 	var history statev1.VariantHistory
-	_, templateErr := loadDerived(tx, templateKey(service), &template)
-	_, err = loadDerived(tx, variantsKey(service), &history)
+	_, templateErr := stored.LoadDerived(tx, templateKey(service), &template)
+	_, err = stored.LoadDerived(tx, variantsKey(service), &history)
 	if history.Bake != nil || history.BakeRollback != nil || records.BakeSeconds(&template, &history) > 0 {
 		records.RouteBake(service, weights, history.Bake)
 	}
@@ -83,7 +84,7 @@ func bakeWarnings(tx store.ReadTx, service string, history *statev1.VariantHisto
 		return nil, nil
 	}
 	var template donav1.StartRolloutRequest
-	_, err := loadDerived(tx, templateKey(service), &template)
+	_, err := stored.LoadDerived(tx, templateKey(service), &template)
 	missing := records.BakeObstacle(&template)
 	if err != nil || missing == "" || template.BakeSeconds != nil {
 		return nil, err

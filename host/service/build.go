@@ -11,6 +11,8 @@ import (
 	"github.com/dodona-project/dodona/host/healthcheck/lastresort"
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/residency/regions"
+	"github.com/dodona-project/dodona/host/service/flags"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -146,12 +148,12 @@ func prefetchBuild(tx store.ReadTx, service string, previous *Snapshot) (err err
 	if previous.large {
 		keys = append(keys, journalKey(service))
 	} else {
-		_, err = store.ScanMany(tx, store.ScanQuery{Index: flagIndex(service)}, store.ScanQuery{Index: endpointIndex(service)})
+		_, err = store.ScanMany(tx, store.ScanQuery{Index: flags.Index(service)}, store.ScanQuery{Index: endpointIndex(service)})
 		for _, e := range previous.stored {
 			keys = append(keys, endpointKey(service, e.id))
 		}
 		for _, f := range previous.flags {
-			keys = append(keys, flagKey(service, f.id))
+			keys = append(keys, flags.Key(service, f.id))
 		}
 	}
 	_, getErr := tx.GetMany(keys...)
@@ -161,7 +163,7 @@ func prefetchBuild(tx store.ReadTx, service string, previous *Snapshot) (err err
 func (s *Snapshot) readEndpoints(tx store.ReadTx, service string, previous *Snapshot, changes changeSet) (err error) {
 	decode := func(key string, rec store.Record, into *item[*donav1.Endpoint]) (bool, error) {
 		var state statev1.EndpointState
-		err := parse(key, rec.Value, &state)
+		err := stored.Parse(key, rec.Value, &state)
 		into.message, into.ejected, into.cause = state.Endpoint, state.Out, lastResortCause(&state)
 		into.starting = starting(&state)
 		into.misplaced = err == nil && s.regions.Excludes(state.Endpoint)
@@ -184,8 +186,13 @@ func (s *Snapshot) readEndpoints(tx store.ReadTx, service string, previous *Snap
 }
 
 func (s *Snapshot) readFlags(tx store.ReadTx, service string, previous *Snapshot) (err error) {
-	key := func(flag string) string { return flagKey(service, flag) }
-	r := itemReader[*donav1.FlagRule]{index: flagIndex(service), key: key, decode: decodeFlag, hash: digest.FlagItem}
+	decode := func(key string, rec store.Record, into *item[*donav1.FlagRule]) (keep bool, err error) {
+		into.state, err = flags.Decode(key, rec)
+		into.message = into.state.GetRule()
+		return true, err
+	}
+	key := func(flag string) string { return flags.Key(service, flag) }
+	r := itemReader[*donav1.FlagRule]{index: flags.Index(service), key: key, decode: decode, hash: digest.FlagItem}
 	s.flags, err = r.read(tx, previous.flags, changeSet{})
 	s.fresh, s.damage = s.fresh+r.decoded, append(s.damage, r.damage...)
 	if err != nil {
@@ -209,7 +216,7 @@ func (p *Plane) readRest(tx store.ReadTx, service string, s *Snapshot) error {
 		return err // one round trip; what follows finds them read
 	}
 	var head statev1.ServiceHead
-	version, err := loadDerived(tx, headKey(service), &head)
+	version, err := stored.LoadDerived(tx, headKey(service), &head)
 	if err != nil {
 		return err
 	}
@@ -283,7 +290,7 @@ func (s *Snapshot) weight() int {
 // none, until a planner has written it anew.
 func (p *Plane) Plan(tx store.ReadTx, service string) (*statev1.PlanState, error) {
 	var plan statev1.PlanState
-	_, err := loadDerived(tx, planKey(service), &plan)
+	_, err := stored.LoadDerived(tx, planKey(service), &plan)
 	return &plan, err
 }
 

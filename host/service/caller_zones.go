@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -22,7 +23,7 @@ func countZones(tx store.Tx, service string, zones, regions map[string]uint64) e
 		return nil
 	}
 	var record statev1.CallerZones
-	if _, err := loadDerived(tx, zonesKey(service), &record); err != nil {
+	if _, err := stored.LoadDerived(tx, zonesKey(service), &record); err != nil {
 		return err
 	}
 	return store.Save(tx, zonesKey(service), &statev1.CallerZones{
@@ -52,7 +53,7 @@ func addCallers(stored map[string]*statev1.EndpointCalls, added map[string]uint6
 // callerZones returns the recent calls to a service by their caller's zone, and by its region.
 func callerZones(tx store.ReadTx, service string) (zones, regions map[string]uint64, err error) {
 	var record statev1.CallerZones
-	_, err = loadDerived(tx, zonesKey(service), &record)
+	_, err = stored.LoadDerived(tx, zonesKey(service), &record)
 	return recentCallers(record.Zones, tx.Now()), recentCallers(record.Regions, tx.Now()), err
 }
 

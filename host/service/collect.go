@@ -6,6 +6,7 @@ import (
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -25,7 +26,7 @@ func (p *Plane) Collect(ctx context.Context) (removed int, err error) {
 		}
 		for _, e := range entries {
 			var head statev1.ServiceHead
-			_, err := load(tx, headKey(e.Member), &head)
+			_, err := stored.Load(tx, headKey(e.Member), &head)
 			if errors.Is(err, store.ErrDamaged) {
 				continue // it is no reason to keep the others
 			}
@@ -56,7 +57,7 @@ func (p *Plane) Collect(ctx context.Context) (removed int, err error) {
 // collect looks again: an endpoint may have come meanwhile.
 func (p *Plane) collect(tx store.Tx, service string) (bool, error) {
 	var head statev1.ServiceHead
-	version, err := load(tx, headKey(service), &head)
+	version, err := stored.Load(tx, headKey(service), &head)
 	if err != nil || version == 0 || !past(&head, tx.Now().UnixMilli()) {
 		return false, err
 	}

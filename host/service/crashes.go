@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/release/verdict"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -19,7 +20,7 @@ func crashesKey(service string) string { return "svc/" + service + "/crashes" }
 // automatic rollouts.
 func (p *Plane) Crashes(tx store.ReadTx, service string) (*statev1.Crashes, error) {
 	var log statev1.Crashes
-	_, err := loadDerived(tx, crashesKey(service), &log)
+	_, err := stored.LoadDerived(tx, crashesKey(service), &log)
 	return &log, err
 }
 
@@ -27,7 +28,7 @@ func (p *Plane) Crashes(tx store.ReadTx, service string) (*statev1.Crashes, erro
 // next rollout may start after the failure.
 func (p *Plane) editCrashes(tx store.Tx, service string, edit func(log *statev1.Crashes, canary string)) error {
 	var w statev1.Weights
-	_, weightsErr := loadDerived(tx, weightsKey(service), &w)
+	_, weightsErr := stored.LoadDerived(tx, weightsKey(service), &w)
 	auto, err := automatic(tx, service)
 	var canary string
 	if w.RolloutId != "" && len(w.Weights) > 0 {

@@ -10,7 +10,8 @@ import (
 	"github.com/dodona-project/dodona/host/release/callerhealth"
 	"github.com/dodona-project/dodona/host/release/pages"
 	"github.com/dodona-project/dodona/host/release/records"
-	"github.com/dodona-project/dodona/host/service/flaghistory"
+	"github.com/dodona-project/dodona/host/service/flags"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/snapshot/watchers"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/corruption"
@@ -33,7 +34,7 @@ func tombstone(head *statev1.ServiceHead) bool {
 // admins may change.
 func (p *Plane) CheckDelete(tx store.ReadTx, service string, admin bool) error {
 	var head statev1.ServiceHead
-	switch version, err := load(tx, headKey(service), &head); {
+	switch version, err := stored.Load(tx, headKey(service), &head); {
 	case err != nil:
 		return err
 	case version == 0 || tombstone(&head):
@@ -84,13 +85,11 @@ func checkSilentUnused(tx store.ReadTx, service string) error {
 // Delete replaces this package's records of a service with a tombstone. The caller runs
 // CheckDelete and writes the audit entry in the same transaction.
 func (p *Plane) Delete(tx store.Tx, service string) error {
-	for index, prefix := range map[string]string{
-		flagIndex(service): flagKey(service, ""), exposureIndex(service): exposureKey(service, ""), ingressIndex(service): IngressPrefix,
-		flaghistory.Index(service): flaghistory.Key(service, ""),
-	} {
-		if _, err := store.PurgeIndex(tx, index, prefix, 0); err != nil {
-			return err
-		}
+	if err := flags.Purge(tx, service); err != nil {
+		return err
+	}
+	if _, err := store.PurgeIndex(tx, ingressIndex(service), IngressPrefix, 0); err != nil {
+		return err
 	}
 	if err := p.endException(tx, service); err != nil {
 		return err

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -42,7 +43,7 @@ func (p *Plane) omitOldQuarantines(tx store.ReadTx, s *Snapshot, silent []*state
 // and those that the snapshot omits.
 func (p *Plane) dormantVariants(tx store.ReadTx, s *Snapshot) (dormant []string, err error) {
 	var head statev1.ServiceHead
-	_, headErr := loadDerived(tx, headKey(s.Config.Service), &head)
+	_, headErr := stored.LoadDerived(tx, headKey(s.Config.Service), &head)
 	q, err := p.Quarantined(tx, s.Config.Service)
 	cutoff, recent := tx.Now().Add(-emptyCellTTL).UnixMilli(), map[string]bool{}
 	for _, e := range s.stored {

@@ -6,6 +6,7 @@ import (
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -62,7 +63,7 @@ func (p *Plane) endpointStates(tx store.ReadTx, service string) ([]*endpointItem
 		key:   func(id string) string { return endpointKey(service, id) },
 		decode: func(key string, rec store.Record, into *endpointItem) (bool, error) {
 			into.message = new(statev1.EndpointState)
-			return parse(key, rec.Value, into.message) == nil, nil // snapshots report corrupt records
+			return stored.Parse(key, rec.Value, into.message) == nil, nil // snapshots report corrupt records
 		},
 	}
 	if list.items, err = reader.read(tx, list.items, changes); err != nil {

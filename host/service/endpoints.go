@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/healthcheck/lastresort"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/residency/regions"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -62,7 +63,7 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 		return err
 	}
 	var old statev1.EndpointState
-	version, damaged, err := loadOld(tx, key, &old)
+	version, damaged, err := stored.LoadOld(tx, key, &old)
 	if err != nil {
 		return err
 	}
@@ -169,7 +170,7 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 func (p *Plane) Ended(tx store.Tx, lease *statev1.Lease, reason session.Reason) error {
 	key := endpointKey(lease.Scope, lease.Id)
 	var old statev1.EndpointState
-	version, damaged, err := loadOld(tx, key, &old)
+	version, damaged, err := stored.LoadOld(tx, key, &old)
 	if err != nil || version == 0 {
 		return err
 	}
@@ -273,7 +274,7 @@ func (p *Plane) weigh(tx store.ReadTx, lease *statev1.Lease, ep *statev1.Endpoin
 		return LBWeight(Load{Age: slowStart, Draining: ep.Draining}), true, nil
 	}
 	var calls statev1.EndpointCalls
-	if _, err := loadDerived(tx, callsKey(lease.Scope, lease.Id), &calls); err != nil {
+	if _, err := stored.LoadDerived(tx, callsKey(lease.Scope, lease.Id), &calls); err != nil {
 		return 0, false, err
 	}
 	now := tx.Now()
@@ -377,7 +378,7 @@ func (p *Plane) CountCalls(tx store.Tx, service, endpoint string, reported Calls
 	}
 	key := callsKey(service, endpoint)
 	var calls statev1.EndpointCalls
-	if _, err := loadDerived(tx, key, &calls); err != nil {
+	if _, err := stored.LoadDerived(tx, key, &calls); err != nil {
 		return err
 	}
 	shift(&calls, tx.Now())

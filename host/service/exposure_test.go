@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 )
@@ -55,7 +56,7 @@ func (e *exposing) shown() string {
 	e.t.Helper()
 	var lines []string
 	e.view(func(tx store.ReadTx) error {
-		rows, err := e.plane.Exposures(tx, "web", e.wall)
+		rows, err := flags.Exposures(tx, "web", e.wall)
 		for _, r := range rows {
 			lines = append(lines, fmt.Sprintf("%s %s %s %d: %d", r.Flag, r.Variant, r.Reason, r.ConfigVersion, r.Count))
 		}
@@ -103,7 +104,7 @@ func TestExposuresInStatus(t *testing.T) {
 	e.wall = e.wall.Add(31 * time.Second)
 	e.report(e.exposure("f1", "v2", split, 7, 0))
 	want("31 s later", "f0 v1 REASON_SPLIT 8: 1\nf1  REASON_DEFAULT 7: 1\nf1 v2 REASON_SPLIT 7: 3")
-	must(t, e.plane.SetFlag(context.Background(), "local:dev", &donav1.SetFlagRequest{Delete: true, Rule: &donav1.FlagRule{Service: "web", Flag: "f0"}}))
+	must(t, e.plane.Flags.Set(context.Background(), "local:dev", &donav1.SetFlagRequest{Delete: true, Rule: &donav1.FlagRule{Service: "web", Flag: "f0"}}))
 	want("without the flag", "f1  REASON_DEFAULT 7: 1\nf1 v2 REASON_SPLIT 7: 3")
 	e.wall = e.wall.Add(28 * time.Second)
 	want("59 s after the first", "f1  REASON_DEFAULT 7: 1\nf1 v2 REASON_SPLIT 7: 3")

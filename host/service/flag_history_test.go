@@ -13,7 +13,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/service"
-	"github.com/dodona-project/dodona/host/service/flaghistory"
+	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -45,12 +45,12 @@ func switchedOff(rule *donav1.FlagRule) *donav1.FlagRule {
 
 func (w *world) send(req *donav1.SetFlagRequest) {
 	w.tb.Helper()
-	must(w.tb, w.plane.SetFlag(context.Background(), "ann", req))
+	must(w.tb, w.plane.Flags.Set(context.Background(), "ann", req))
 }
 
 func (w *world) revert(req *donav1.RevertFlagRequest) (notes string, err error) {
 	req.Service, req.Flag = "web", "dark"
-	_, all, err := w.plane.RevertFlag(context.Background(), "bob", req)
+	_, all, err := w.plane.Flags.Revert(context.Background(), "bob", req)
 	return strings.Join(all, "; "), err
 }
 
@@ -76,9 +76,9 @@ func (w *world) revertFails(req *donav1.RevertFlagRequest, kind refusal.Kind, te
 
 func (w *world) historyRecords() (keys []string, bytes int) {
 	w.view(func(tx store.ReadTx) error {
-		entries, err := tx.Scan(flaghistory.Index("web"), 0, store.MaxScore, 0)
+		entries, err := tx.Scan(flags.HistoryIndex("web"), 0, store.MaxScore, 0)
 		for _, e := range entries {
-			key := flaghistory.Key("web", e.Member)
+			key := flags.HistoryKey("web", e.Member)
 			rec, err := tx.Get(key)
 			must(w.tb, err)
 			keys, bytes = append(keys, key), bytes+len(rec.Value)
@@ -146,7 +146,7 @@ func TestHistoryWithCorruptRecords(t *testing.T) {
 		})
 	}
 	expectProblems(3)
-	must(t, w.plane.DeleteFlagHistory(t.Context(), "ann", &donav1.DeleteFlagHistoryRequest{Service: "web", Flag: "dark"}))
+	must(t, w.plane.Flags.DeleteHistory(t.Context(), "ann", &donav1.DeleteFlagHistoryRequest{Service: "web", Flag: "dark"}))
 	expectProblems(0)
 
 	w.send(&donav1.SetFlagRequest{Rule: darkIn("FR")})
@@ -236,9 +236,9 @@ func TestLastUseAndTypeErrors(t *testing.T) {
 	expect := func(usedMS int64, typeErrors uint64) {
 		t.Helper()
 		w.view(func(tx store.ReadTx) error {
-			state, err := w.plane.FlagState(tx, "web", "dark")
+			state, err := flags.State(tx, "web", "dark")
 			must(t, err)
-			details, err := w.plane.FlagDetails(tx, []*statev1.FlagState{state}, now)
+			details, err := flags.Details(tx, []*statev1.FlagState{state}, now)
 			must(t, err)
 			unknown, err := tx.Get("exp/web/gone")
 			if d := details[0]; d.LastUsedUnixMs != usedMS || d.TypeErrors != typeErrors || unknown.Exists() {

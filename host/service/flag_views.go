@@ -5,14 +5,16 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/corruption"
-	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // Server-only flags go only to their service and to the consumers that its sharing rule names.
@@ -24,17 +26,15 @@ const publicSuffix = "/public"
 
 // privateFlags is the difference between a snapshot and its public view.
 type privateFlags struct {
-	// causes has the key of each flag and segment that the public view lacks. The value is the
-	// server-only flag that a flag is or depends on, and empty for a segment.
-	causes  map[string]string
-	readers []string // the sharing rule's consumers
+	causes  map[string]string // from [flags.Private]
+	readers []string          // the sharing rule's consumers
 }
 
 // readPrivateFlags requires the flags of s.
 func (p *Plane) readPrivateFlags(tx store.ReadTx, s, previous *Snapshot) error {
 	s.private.causes = previous.private.causes
 	if !slices.Equal(s.flags, previous.flags) {
-		s.private.causes = findPrivateFlags(s.flags)
+		s.private.causes = flags.Private(s.flagStates)
 	}
 	if len(s.private.causes) == 0 {
 		return nil
@@ -44,54 +44,19 @@ func (p *Plane) readPrivateFlags(tx store.ReadTx, s, previous *Snapshot) error {
 	return corruption.Ignore(err) // a corrupt rule names nobody
 }
 
-// findPrivateFlags returns privateFlags.causes. Routing flags and all that they depend on are
-// public, because every caller must route alike. A value flag that depends on a private one is
-// private, because it cannot be evaluated alone. A segment is public only while a public flag uses
-// it, so it is not revealed before its first flag is created or after its last one is deleted.
-func findPrivateFlags(flags []*item[*donav1.FlagRule]) map[string]string {
-	uses, usedBy := map[string][]string{}, map[string][]string{}
-	for _, f := range flags {
-		for _, c := range flagrule.AllConditions(f.message) {
-			if key := flagrule.Reference(c); key != "" {
-				uses[f.id], usedBy[key] = append(uses[f.id], key), append(usedBy[key], f.id)
-			}
+// flagStates iterates over the flags and segments by key.
+func (s *Snapshot) flagStates(yield func(string, *statev1.FlagState) bool) {
+	for _, f := range s.flags {
+		if !yield(f.id, f.state) {
+			return
 		}
 	}
-	public := map[string]string{}
-	for _, f := range flags {
-		if flagrule.Routes(f.message) {
-			markReachable(public, uses, f.id, f.id)
-		}
-	}
-	causes := map[string]string{}
-	for _, f := range flags {
-		if _, routes := public[f.id]; f.state.Info.GetServerOnly() && !routes {
-			markReachable(causes, usedBy, f.id, f.id)
-			causes[f.id] = f.id
-		}
-	}
-	for _, f := range flags {
-		if _, private := causes[f.id]; !private && !flagrule.IsSegment(f.message) {
-			markReachable(public, uses, f.id, f.id)
-		}
-	}
-	for _, f := range flags {
-		if _, used := public[f.id]; !used && flagrule.IsSegment(f.message) {
-			causes[f.id] = ""
-		}
-	}
-	return causes
 }
 
-// markReachable gives a mark to key and to all that its edges lead to, unless they have one.
-func markReachable(marks map[string]string, edges map[string][]string, key, mark string) {
-	if _, marked := marks[key]; marked {
-		return
-	}
-	marks[key] = mark
-	for _, next := range edges[key] {
-		markReachable(marks, edges, next, mark)
-	}
+// ServerOnly reports whether a flag is hidden from the tokens that browsers use.
+func (s *Snapshot) ServerOnly(flag string) bool {
+	at, found := slices.BinarySearchFunc(s.flags, flag, func(f *item[*donav1.FlagRule], flag string) int { return strings.Compare(f.id, flag) })
+	return found && s.flags[at].state.Info.GetServerOnly()
 }
 
 // readsAllFlags reports whether the workloads of a service get the snapshot's private flags.
@@ -139,13 +104,13 @@ func addPublicViews(b *snapshot.Built) {
 	if len(s.private.causes) == 0 {
 		return
 	}
-	flags := slices.DeleteFunc(slices.Clone(s.flags), func(f *item[*donav1.FlagRule]) bool {
+	public := slices.DeleteFunc(slices.Clone(s.flags), func(f *item[*donav1.FlagRule]) bool {
 		_, private := s.private.causes[f.id]
 		return private
 	})
-	views := map[string]*snapshot.Built{publicSuffix: s.withFlags(flags).built()}
+	views := map[string]*snapshot.Built{publicSuffix: s.withFlags(public).built()}
 	for name, view := range b.Views {
-		views[name+publicSuffix] = view.Carry.(*Snapshot).withFlags(flags).built()
+		views[name+publicSuffix] = view.Carry.(*Snapshot).withFlags(public).built()
 	}
 	maps.Copy(views, b.Views)
 	b.Views = views

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/healthcheck"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -81,7 +82,7 @@ func (p *Plane) Targets(tx store.ReadTx, service string) ([]healthcheck.Target, 
 func (p *Plane) SetOut(tx store.Tx, service, id string, registeredMs int64, out bool) error {
 	key := endpointKey(service, id)
 	var from statev1.EndpointState
-	version, damaged, err := loadOld(tx, key, &from)
+	version, damaged, err := stored.LoadOld(tx, key, &from)
 	if err != nil || version == 0 || damaged || from.Out == out || from.RegisteredMs != registeredMs {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -28,7 +29,7 @@ func (p *Plane) BeatSteady(tx store.Tx, lease *statev1.Lease, payload proto.Mess
 	beat := payload.(*donav1.EndpointHeartbeat)
 	key := endpointKey(lease.Scope, lease.Id)
 	var old statev1.EndpointState
-	version, damaged, err := loadOld(tx, key, &old)
+	version, damaged, err := stored.LoadOld(tx, key, &old)
 	if damaged {
 		return false, refusal.New(refusal.Aborted, "the stored record of this endpoint is corrupt: register again")
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -71,7 +72,7 @@ func isNew(head *statev1.ServiceHead, variant string) bool {
 func (p *Plane) holdArrival(tx store.Tx, service string, head *statev1.ServiceHead, variant string, fresh bool) error {
 	var policy statev1.Policy
 	var weights statev1.Weights
-	_, policyErr := loadDerived(tx, policyKey(service), &policy)
+	_, policyErr := stored.LoadDerived(tx, policyKey(service), &policy)
 	switch {
 	case policyErr != nil:
 		return policyErr
@@ -80,7 +81,7 @@ func (p *Plane) holdArrival(tx store.Tx, service string, head *statev1.ServiceHe
 	case !fresh, policy.HoldDisabled:
 		return nil
 	}
-	_, corrupt, err := loadOld(tx, weightsKey(service), &weights)
+	_, corrupt, err := stored.LoadOld(tx, weightsKey(service), &weights)
 	chosen := len(weights.Weights) > 0 && !weights.Implicit
 	if err != nil || corrupt || chosen {
 		return err
@@ -111,7 +112,7 @@ func (p *Plane) holdArrival(tx store.Tx, service string, head *statev1.ServiceHe
 // that turns them on is stored.
 func (p *Plane) holdBeforeAutomatic(tx store.Tx, service, variant string) error {
 	var head statev1.ServiceHead
-	if _, err := load(tx, headKey(service), &head); err != nil {
+	if _, err := stored.Load(tx, headKey(service), &head); err != nil {
 		return err
 	}
 	return p.holdArrival(tx, service, &head, variant, isNew(&head, variant))
@@ -133,7 +134,7 @@ func (p *Plane) earlierVariants(tx store.ReadTx, head *statev1.ServiceHead, exce
 		}
 	}
 	var quarantine statev1.Quarantine
-	_, quarantineErr := loadDerived(tx, quarantineKey(head.Service), &quarantine)
+	_, quarantineErr := stored.LoadDerived(tx, quarantineKey(head.Service), &quarantine)
 	return slices.DeleteFunc(variants, func(variant string) bool {
 		_, quarantined := slices.BinarySearchFunc(quarantine.Variants, variant, byVariant)
 		return quarantined || variant == except

@@ -14,6 +14,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/routing/ingressrule"
 	"github.com/dodona-project/dodona/internal/spec/limits"
@@ -85,7 +86,7 @@ func (p *Plane) SetIngress(ctx context.Context, actor string, req *donav1.SetIng
 			return refusal.New(refusal.NotFound, "no service %s exists; create it with an endpoint, flag, policy or artifact", rule.Service)
 		}
 		var old statev1.IngressState
-		version, err := load(tx, ingressKey(id), &old)
+		version, err := stored.Load(tx, ingressKey(id), &old)
 		if err != nil {
 			return err
 		}
@@ -158,7 +159,7 @@ func (p *Plane) Ingresses(tx store.ReadTx, service string) ([]*donav1.Ingress, e
 	var rules []*donav1.Ingress
 	for _, e := range entries {
 		var rule statev1.IngressState
-		version, err := load(tx, ingressKey(e.Member), &rule)
+		version, err := stored.Load(tx, ingressKey(e.Member), &rule)
 		if errors.Is(err, store.ErrDamaged) {
 			continue // Verify names it
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"github.com/dodona-project/dodona/host/release/records"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -19,8 +20,8 @@ func inspects(tx store.ReadTx, service string, inRollout bool) (bool, error) {
 	}
 	var template donav1.StartRolloutRequest
 	var history statev1.VariantHistory
-	_, templateErr := loadDerived(tx, templateKey(service), &template)
-	_, err := loadDerived(tx, variantsKey(service), &history)
+	_, templateErr := stored.LoadDerived(tx, templateKey(service), &template)
+	_, err := stored.LoadDerived(tx, variantsKey(service), &history)
 	return records.Inspects(&latest, &template, &history), cmp.Or(templateErr, err)
 }
 

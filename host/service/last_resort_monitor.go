@@ -11,6 +11,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/healthcheck/lastresort"
 	"github.com/dodona-project/dodona/host/internal/alarm"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/corruption"
 	"github.com/dodona-project/dodona/internal/routing/plan"
@@ -140,7 +141,7 @@ func (m *LastResortMonitor) readBatch(tx store.ReadTx, names []string) error {
 
 func (m *LastResortMonitor) readService(tx store.ReadTx, name string) error {
 	var head statev1.ServiceHead
-	_, headErr := load(tx, headKey(name), &head)
+	_, headErr := stored.Load(tx, headKey(name), &head)
 	state, stateErr := lastresort.Load(tx, name)
 	healthy, splitErr := m.plane.splitServes(tx, name, &head)
 	stored, planErr := m.plane.Plan(tx, name)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -14,7 +15,7 @@ import (
 // its snapshot. After an error the summary is incomplete, but not nil.
 func (p *Plane) Overview(tx store.ReadTx, service string) (*donav1.ServiceSummary, error) {
 	var head statev1.ServiceHead
-	_, headErr := load(tx, headKey(service), &head)
+	_, headErr := stored.Load(tx, headKey(service), &head)
 	weights, _, err := p.Weights(tx, service)
 	s := &donav1.ServiceSummary{Service: service}
 	if err := cmp.Or(headErr, err); err != nil {

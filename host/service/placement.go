@@ -9,6 +9,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/alarm"
 	"github.com/dodona-project/dodona/host/residency/regions"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/corruption"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -98,7 +99,7 @@ func (p *Plane) Misplaced(tx store.ReadTx, limit int) (alarms []alarm.Alarm, err
 	}
 	for _, entry := range entries {
 		var state statev1.EndpointState
-		if _, err := loadDerived(tx, key(entry.Member), &state); err != nil {
+		if _, err := stored.LoadDerived(tx, key(entry.Member), &state); err != nil {
 			return nil, err
 		}
 		if reason := table.Exclusion(state.Endpoint); reason != "" {
@@ -161,7 +162,7 @@ func (p *Plane) placeAgain(tx store.Tx, service string, ids []string) error {
 	}
 	for _, id := range ids {
 		var from statev1.EndpointState
-		version, damaged, err := loadOld(tx, endpointKey(service, id), &from)
+		version, damaged, err := stored.LoadOld(tx, endpointKey(service, id), &from)
 		if err != nil {
 			return err
 		}

@@ -1,5 +1,5 @@
-// Package service stores the state of the service plane (endpoints, flags, weights,
-// quarantine, residency and strategy) and builds the snapshots that clients route by.
+// Package service stores the state of the service plane (endpoints, weights, quarantine,
+// residency and strategy), and builds from it and from [flags] the snapshots that clients route by.
 // host/api, host/session, host/release/rollout and host/delivery call [Plane] inside their
 // transactions.
 //
@@ -25,6 +25,8 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/residency/regions"
+	"github.com/dodona-project/dodona/host/service/flags"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/limits"
@@ -34,19 +36,20 @@ import (
 // Plane reads and writes the service plane's records. It is safe
 // for concurrent use.
 type Plane struct {
-	FlagObserver FlagObserver // optional; set it before first use
+	Flags *flags.Manager // has the plane's store and audit log
 
 	store store.Store
 	audit *audit.Log
 	host  string // actor of what the host does by itself
 
-	endpoints    *cache[endpointList]
-	briefHistory bool // see Transact
+	endpoints *cache[endpointList]
 }
 
 // New returns the plane over a store. hostID names this host in audit entries.
 func New(st store.Store, log *audit.Log, hostID string) *Plane {
-	return &Plane{store: st, audit: log, host: "host:" + hostID, endpoints: new(cache[endpointList])}
+	p := &Plane{store: st, audit: log, host: "host:" + hostID, endpoints: new(cache[endpointList])}
+	p.Flags = flags.New(st, log, flagServices{p})
+	return p
 }
 
 // servicesIndex lists every service that has a head record.
@@ -67,8 +70,6 @@ func quarantineKey(service string) string      { return "svc/" + service + "/qua
 func policyKey(service string) string          { return regions.PolicyKey(service) }
 func planKey(service string) string            { return "svc/" + service + "/plan" }
 func planningKey(service string) string        { return "planning/" + service }
-func flagIndex(service string) string          { return "svc/" + service + "/flag" }
-func flagKey(service, flag string) string      { return "svc/" + service + "/flag/" + flag }
 func endpointIndex(service string) string      { return "svc/" + service + "/ep" }
 func endpointKey(service, id string) string    { return "svc/" + service + "/ep/" + id }
 func callsKey(service, endpoint string) string { return "svc/" + service + "/calls/" + endpoint }
@@ -96,7 +97,7 @@ type change struct {
 // what would exceed a limit. It is the one place where a version comes from.
 func (p *Plane) touch(tx store.Tx, service string, c change) error {
 	var head statev1.ServiceHead
-	version, err := load(tx, headKey(service), &head)
+	version, err := stored.Load(tx, headKey(service), &head)
 	if err != nil {
 		return err
 	}
@@ -236,7 +237,7 @@ func (p *Plane) Services(tx store.ReadTx) ([]string, error) {
 			continue
 		}
 		// A head that does not parse hides no service, its own neither.
-		if parse(keys[i], rec.Value, &head) != nil || !past(&head, tx.Now().UnixMilli()) {
+		if stored.Parse(keys[i], rec.Value, &head) != nil || !past(&head, tx.Now().UnixMilli()) {
 			names = append(names, entries[i].Member)
 		}
 	}
@@ -315,7 +316,7 @@ func (p *Plane) LegalEndpoints(tx store.ReadTx, service, variant string) (int, e
 		return 0, err
 	}
 	var head statev1.ServiceHead
-	if _, err := load(tx, headKey(service), &head); err != nil {
+	if _, err := stored.Load(tx, headKey(service), &head); err != nil {
 		return 0, err
 	}
 	return count(&head, variant, policy.GetResidency().GetAllowedRegions()), nil
@@ -325,7 +326,7 @@ func (p *Plane) LegalEndpoints(tx store.ReadTx, service, variant string) (int, e
 // region.
 func (p *Plane) Endpoints(tx store.ReadTx, service, variant string) (int, error) {
 	var head statev1.ServiceHead
-	if _, err := load(tx, headKey(service), &head); err != nil {
+	if _, err := stored.Load(tx, headKey(service), &head); err != nil {
 		return 0, err
 	}
 	return count(&head, variant, nil), nil
@@ -335,7 +336,7 @@ func (p *Plane) Endpoints(tx store.ReadTx, service, variant string) (int, error)
 // leaving the list with the last of them.
 func (p *Plane) Ensure(tx store.Tx, service string) error {
 	var head statev1.ServiceHead
-	version, err := load(tx, headKey(service), &head)
+	version, err := stored.Load(tx, headKey(service), &head)
 	if err != nil || version != 0 && head.GetConfigured() {
 		return err
 	}
@@ -345,7 +346,7 @@ func (p *Plane) Ensure(tx store.Tx, service string) error {
 // Variants lists the variants with endpoints that are not draining, sorted.
 func (p *Plane) Variants(tx store.ReadTx, service string) ([]string, error) {
 	var head statev1.ServiceHead
-	if _, err := load(tx, headKey(service), &head); err != nil {
+	if _, err := stored.Load(tx, headKey(service), &head); err != nil {
 		return nil, err
 	}
 	return liveVariants(&head), nil
@@ -359,7 +360,7 @@ func (p *Plane) LegalIn(tx store.ReadTx, service, variant, region string) (endpo
 		return 0, false, err
 	}
 	var head statev1.ServiceHead
-	if _, err := load(tx, headKey(service), &head); err != nil {
+	if _, err := stored.Load(tx, headKey(service), &head); err != nil {
 		return 0, false, err
 	}
 	regions := policy.GetResidency().GetAllowedRegions()
@@ -374,7 +375,7 @@ func (p *Plane) Policy(tx store.ReadTx, service string) (*donav1.ServicePolicy, 
 
 func policyRecord(tx store.ReadTx, service string) (*statev1.Policy, error) {
 	var rec statev1.Policy
-	if _, err := load(tx, policyKey(service), &rec); err != nil {
+	if _, err := stored.Load(tx, policyKey(service), &rec); err != nil {
 		return nil, err
 	}
 	if rec.Policy == nil {

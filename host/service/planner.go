@@ -16,6 +16,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/planner"
 	"github.com/dodona-project/dodona/host/residency/regions"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -218,11 +219,11 @@ func (s *planSource) readLoads(tx store.ReadTx, service string, endpoints []*end
 	}
 	for _, id := range missing {
 		var lease statev1.Lease
-		if _, err := loadDerived(tx, leaseKey(service, id), &lease); err != nil {
+		if _, err := stored.LoadDerived(tx, leaseKey(service, id), &lease); err != nil {
 			return nil, err
 		}
 		var calls statev1.EndpointCalls
-		if _, err := loadDerived(tx, callsKey(service, id), &calls); err != nil {
+		if _, err := stored.LoadDerived(tx, callsKey(service, id), &calls); err != nil {
 			return nil, err
 		}
 		load := endpointLoad{float64(lease.InFlight), lease.Utilization, recentCalls(&calls, tx.Now())}

@@ -9,6 +9,7 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/release/pages"
 	"github.com/dodona-project/dodona/host/release/records"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -17,7 +18,7 @@ import (
 // rehearsalSettings returns what proxies must know about rehearsals, or nil if the service has none.
 func rehearsalSettings(tx store.ReadTx, service string, weights []*donav1.VariantWeight) (*donav1.RehearsalSettings, error) {
 	var template donav1.StartRolloutRequest
-	if _, err := loadDerived(tx, templateKey(service), &template); err != nil {
+	if _, err := stored.LoadDerived(tx, templateKey(service), &template); err != nil {
 		return nil, err
 	}
 	if len(weights) == 0 || weights[0].SampleKey == "" { // no rollout is comparing
@@ -45,7 +46,7 @@ func settingsOfTemplate(template *donav1.StartRolloutRequest) *donav1.RehearsalS
 // the settings of proxies. A service that stops rehearsing forgets its pages.
 func (p *Plane) noteRehearsalChange(tx store.Tx, service string, next *donav1.StartRolloutRequest) error {
 	var old donav1.StartRolloutRequest
-	if _, err := loadDerived(tx, templateKey(service), &old); err != nil {
+	if _, err := stored.LoadDerived(tx, templateKey(service), &old); err != nil {
 		return err
 	}
 	if old.GetRehearse() == next.GetRehearse() && slices.Equal(old.RehearseExclude, next.GetRehearseExclude()) {
@@ -69,7 +70,7 @@ func (p *Plane) Republish(tx store.Tx, service string) error {
 // template, or its template has the setting.
 func (p *Plane) defaultToRehearsal(tx store.Tx, lease *statev1.Lease, beat *donav1.EndpointHeartbeat) error {
 	var template donav1.StartRolloutRequest
-	if _, err := loadDerived(tx, templateKey(lease.Scope), &template); err != nil || proto.Size(&template) == 0 {
+	if _, err := stored.LoadDerived(tx, templateKey(lease.Scope), &template); err != nil || proto.Size(&template) == 0 {
 		return err
 	}
 	if template.Rehearse == nil {

@@ -3,6 +3,8 @@ package service
 import (
 	"time"
 
+	"github.com/dodona-project/dodona/host/service/flags"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/service/reports"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/corruption"
@@ -23,7 +25,7 @@ func (reportRecords) Keys(service string, sharing bool) []string {
 
 func (r reportRecords) Load(tx store.ReadTx, service string) (reports.Service, error) {
 	head := new(statev1.ServiceHead)
-	version, err := load(tx, headKey(service), head)
+	version, err := stored.Load(tx, headKey(service), head)
 	if version == 0 {
 		return reports.Service{}, corruption.Ignore(err)
 	}
@@ -35,7 +37,7 @@ func (reportRecords) EndpointKey(service, id string) string { return endpointKey
 
 func (reportRecords) Registration(tx store.ReadTx, service, id string, head uint64) (*statev1.PastRegistration, error) {
 	var state statev1.EndpointState
-	version, damaged, err := loadOld(tx, endpointKey(service, id), &state)
+	version, damaged, err := stored.LoadOld(tx, endpointKey(service, id), &state)
 	if err != nil || version == 0 || damaged {
 		return nil, err
 	}
@@ -60,7 +62,7 @@ func (reportRecords) StatsKeys(service string, s *reports.Stats) []string {
 		}
 	}
 	for flag := range s.Uses {
-		keys = append(keys, exposureKey(service, flag))
+		keys = append(keys, flags.ExposureKey(service, flag))
 	}
 	if len(s.Zones)+len(s.Regions) > 0 {
 		keys = append(keys, zonesKey(service))
@@ -99,5 +101,5 @@ func (reportRecords) WriteUsage(tx store.Tx, service string, s *reports.Stats, w
 	if err := countZones(tx, service, s.Zones, s.Regions); err != nil {
 		return err
 	}
-	return addExposures(tx, service, s.Exposures, s.Uses, wall)
+	return flags.AddExposures(tx, service, s.Exposures, s.Uses, wall)
 }

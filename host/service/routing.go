@@ -8,6 +8,8 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
+	"github.com/dodona-project/dodona/host/service/flags"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/flagrule"
 )
@@ -107,7 +109,7 @@ func (p *Plane) EligibleRegions(tx store.ReadTx, service, variant string) (regio
 		return nil, err
 	}
 	var head statev1.ServiceHead
-	_, err = load(tx, headKey(service), &head)
+	_, err = stored.Load(tx, headKey(service), &head)
 	allowed := policy.GetResidency().GetAllowedRegions()
 	for _, c := range head.Cells {
 		if c.Variant == variant && c.Live > 0 && c.Region != "" && (len(allowed) == 0 || slices.Contains(allowed, c.Region)) {
@@ -118,12 +120,12 @@ func (p *Plane) EligibleRegions(tx store.ReadTx, service, variant string) (regio
 }
 
 // FlagsRoutingTo lists the enabled routing flags that can select a variant.
-func (p *Plane) FlagsRoutingTo(tx store.ReadTx, service, variant string) (flags []string, err error) {
-	all, err := storedFlags(tx, service)
+func (p *Plane) FlagsRoutingTo(tx store.ReadTx, service, variant string) (keys []string, err error) {
+	all, err := flags.Rules(tx, service)
 	for _, f := range all {
 		if flagrule.Routes(f) && slices.Contains(flagrule.Selects(f), variant) {
-			flags = append(flags, f.Flag)
+			keys = append(keys, f.Flag)
 		}
 	}
-	return flags, err
+	return keys, err
 }

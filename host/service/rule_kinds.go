@@ -10,6 +10,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/cluster/rules"
 	"github.com/dodona-project/dodona/host/residency/regions"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -39,16 +40,9 @@ func listedServices(tx store.ReadTx) (services []string, err error) {
 	return services, err
 }
 
-// within returns a plane whose methods join a transaction.
-func (p *Plane) within(tx store.Tx) *Plane {
-	bound := *p
-	bound.store = joinedStore{p.store, tx}
-	return &bound
-}
-
 func readResidency(record store.Record) (found []*rules.Rule, err error) {
 	var state statev1.Policy
-	if err := parse("policy", record.Value, &state); err != nil {
+	if err := stored.Parse("policy", record.Value, &state); err != nil {
 		return nil, err
 	}
 	exception, residency := &rules.Rule{Name: exceptionRule, ChangedMs: state.ExceptionMs}, &rules.Rule{Name: residencyRule}
@@ -82,7 +76,7 @@ func (p *Plane) restoreResidency(tx store.Tx, actor, service string, lost []*rul
 			}
 		}
 	}
-	refused := p.within(tx).SetPolicy(context.Background(), actor, req, nil, nil)
+	refused := p.Within(tx).SetPolicy(context.Background(), actor, req, nil, nil)
 	if refused == nil {
 		return nil
 	}
@@ -108,7 +102,7 @@ func describeResidency(service string, rule *rules.Rule) string {
 }
 
 func readSharing(record store.Record) ([]*rules.Rule, error) {
-	if err := parse("sharing", record.Value, new(statev1.SharedState)); err != nil {
+	if err := stored.Parse("sharing", record.Value, new(statev1.SharedState)); err != nil {
 		return nil, err
 	}
 	return []*rules.Rule{{Value: record.Value}}, nil
@@ -119,7 +113,7 @@ func (p *Plane) restoreSharing(tx store.Tx, actor, service string, lost []*rules
 	if err := proto.Unmarshal(lost[0].Value, &state); err != nil {
 		return err
 	}
-	refused := p.within(tx).SetShared(context.Background(), actor, &donav1.SetSharedServiceRequest{
+	refused := p.Within(tx).SetShared(context.Background(), actor, &donav1.SetSharedServiceRequest{
 		Service: service, Delete: state.Shared == nil, Consumers: state.Shared.GetConsumers(), AllowedRegions: state.Shared.GetAllowedRegions(),
 	})
 	if state.Shared == nil {

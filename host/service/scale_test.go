@@ -119,7 +119,7 @@ func TestSafetyActionsSkipCoalescing(t *testing.T) {
 	flag := func(rule *donav1.FlagRule, remove bool) func(*background) {
 		rule.Service, rule.Flag, rule.RolloutVariant = "web", "f", "v2"
 		return func(b *background) {
-			must(b.tb, b.plane.SetFlag(context.Background(), "local:dev", &donav1.SetFlagRequest{Rule: rule, Delete: remove}))
+			must(b.tb, b.plane.Flags.Set(context.Background(), "local:dev", &donav1.SetFlagRequest{Rule: rule, Delete: remove}))
 		}
 	}
 	for name, action := range map[string]func(*background){

@@ -98,7 +98,7 @@ func (w *world) end(id string) {
 }
 
 func (w *world) setFlag(rule *donav1.FlagRule) error {
-	return w.plane.SetFlag(context.Background(), "local:dev", &donav1.SetFlagRequest{Rule: rule})
+	return w.plane.Flags.Set(context.Background(), "local:dev", &donav1.SetFlagRequest{Rule: rule})
 }
 
 func (w *world) build(before *service.Snapshot) (s *service.Snapshot) {
@@ -211,7 +211,7 @@ func TestFlagVersions(t *testing.T) {
 		t.Fatalf("the published version is %d, want the host's own", have)
 	}
 	set := func(expected uint64, percent uint32) error {
-		return w.plane.SetFlag(ctx, "local:dev", &donav1.SetFlagRequest{ExpectedVersion: expected,
+		return w.plane.Flags.Set(ctx, "local:dev", &donav1.SetFlagRequest{ExpectedVersion: expected,
 			Rule: &donav1.FlagRule{Service: "web", Flag: "f", RolloutPercent: percent, RolloutVariant: "v2"}})
 	}
 	if err := set(have+1, 20); !refusal.Is(err, refusal.Precondition) {
@@ -223,8 +223,8 @@ func TestFlagVersions(t *testing.T) {
 	}
 	must(t, set(0, 30))
 	remove := &donav1.SetFlagRequest{Delete: true, Rule: &donav1.FlagRule{Service: "web", Flag: "f"}}
-	must(t, w.plane.SetFlag(ctx, "local:dev", remove))
-	if err := w.plane.SetFlag(ctx, "local:dev", remove); !refusal.Is(err, refusal.NotFound) {
+	must(t, w.plane.Flags.Set(ctx, "local:dev", remove))
+	if err := w.plane.Flags.Set(ctx, "local:dev", remove); !refusal.Is(err, refusal.NotFound) {
 		t.Errorf("deleting what is not there: %v", err)
 	}
 	// Set again, it has a version never seen before.
@@ -538,7 +538,7 @@ func (w *world) history(tb testing.TB, n int, choose func(step int) int) {
 		case 4:
 			must(tb, w.setFlag(&donav1.FlagRule{Service: "web", Flag: "f" + id, RolloutPercent: uint32(step % 100), RolloutVariant: variant}))
 		case 5:
-			err := w.plane.SetFlag(ctx, "local:dev", &donav1.SetFlagRequest{Delete: true, Rule: &donav1.FlagRule{Service: "web", Flag: "f" + id}})
+			err := w.plane.Flags.Set(ctx, "local:dev", &donav1.SetFlagRequest{Delete: true, Rule: &donav1.FlagRule{Service: "web", Flag: "f" + id}})
 			if err != nil && !refusal.Is(err, refusal.NotFound) {
 				tb.Fatal(err)
 			}

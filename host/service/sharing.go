@@ -11,6 +11,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 )
@@ -127,7 +128,7 @@ func (p *Plane) FetchShared(tx store.ReadTx, services []string) error {
 // Shared reads who may watch a service; nil when everyone may.
 func (p *Plane) Shared(tx store.ReadTx, service string) (*donav1.SharedService, error) {
 	var rec statev1.SharedState
-	version, err := load(tx, sharedKey(service), &rec)
+	version, err := stored.Load(tx, sharedKey(service), &rec)
 	if err != nil || version == 0 {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/healthcheck/lastresort"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/corruption"
@@ -109,7 +110,7 @@ func (p *Plane) dropClosed(tx store.Tx, service string, ids []string) error {
 // silent endpoints that had its address or ID. old may be nil. The caller touches service.
 func (p *Plane) claimAddress(tx store.Tx, service string, old, e *donav1.Endpoint) error {
 	var owner statev1.AddressOwner
-	if _, err := loadDerived(tx, addressKey(e.Address), &owner); err != nil {
+	if _, err := stored.LoadDerived(tx, addressKey(e.Address), &owner); err != nil {
 		return err
 	}
 	sameAddress := func(s *statev1.SilentEndpoint) bool { return s.Endpoint.GetAddress() == e.Address }
@@ -136,7 +137,7 @@ func (p *Plane) claimAddress(tx store.Tx, service string, old, e *donav1.Endpoin
 // ownsAddress reports whether no other endpoint has registered the address since e did.
 func ownsAddress(tx store.ReadTx, service string, e *donav1.Endpoint) (bool, error) {
 	var owner statev1.AddressOwner
-	_, err := loadDerived(tx, addressKey(e.GetAddress()), &owner)
+	_, err := stored.LoadDerived(tx, addressKey(e.GetAddress()), &owner)
 	return owner.Service == "" || owner.Service == service && owner.EndpointId == e.GetId(), err
 }
 
@@ -152,7 +153,7 @@ func prefetchAddresses(tx store.ReadTx, endpoints []store.Record) error {
 	var keys []string
 	for _, rec := range endpoints {
 		var state statev1.EndpointState
-		if parse("", rec.Value, &state) == nil {
+		if stored.Parse("", rec.Value, &state) == nil {
 			keys = append(keys, addressKey(state.Endpoint.Address))
 		}
 	}

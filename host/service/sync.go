@@ -9,6 +9,7 @@ import (
 	"github.com/dodona-project/dodona/host/healthcheck/lastresort"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/residency/regions"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -32,7 +33,7 @@ func syncedEndpointsIndex(source, service string) string { return "sync/" + sour
 func (p *Plane) Sync(ctx context.Context, req *donav1.SyncEndpointsRequest) (reply *donav1.SyncEndpointsReply, err error) {
 	err = p.store.Update(store.WithPriority(ctx, store.Critical), store.Soft, func(tx store.Tx) error {
 		var previous statev1.SyncSource
-		if _, err := loadDerived(tx, sourceKey(req.Source), &previous); err != nil {
+		if _, err := stored.LoadDerived(tx, sourceKey(req.Source), &previous); err != nil {
 			return err
 		}
 		if previous.Replica != req.Replica && sameGroup(previous.Replica, req.Replica) && tx.Now().Sub(time.UnixMilli(previous.SeenMs)) < replicaSilence {
@@ -123,7 +124,7 @@ func (p *Plane) removeSynced(tx store.Tx, source, service, id string) error {
 		return err
 	}
 	var old statev1.EndpointState
-	if _, damaged, err := loadOld(tx, endpointKey(service, id), &old); err != nil || old.Source != source && !damaged {
+	if _, damaged, err := stored.LoadOld(tx, endpointKey(service, id), &old); err != nil || old.Source != source && !damaged {
 		return err
 	}
 	return p.Ended(tx, &statev1.Lease{Scope: service, Id: id}, session.Goodbye)
@@ -150,7 +151,7 @@ func (p *Plane) SyncedEndpoints(tx store.ReadTx, source, service string) ([]*don
 	endpoints := make([]*donav1.SyncedEndpoint, len(entries))
 	for i, entry := range entries {
 		var state statev1.EndpointState
-		if _, err := loadDerived(tx, endpointKey(service, entry.Member), &state); err != nil {
+		if _, err := stored.LoadDerived(tx, endpointKey(service, entry.Member), &state); err != nil {
 			return nil, err
 		}
 		if state.Source != source {
@@ -190,7 +191,7 @@ func (p *Plane) SyncAlarms(ctx context.Context) (alarms []string, err error) {
 
 func (p *Plane) sourceProblems(tx store.ReadTx, source string) ([]string, error) {
 	var state statev1.SyncSource
-	if _, err := loadDerived(tx, sourceKey(source), &state); err != nil {
+	if _, err := stored.LoadDerived(tx, sourceKey(source), &state); err != nil {
 		return nil, err
 	}
 	seen := time.UnixMilli(state.SeenMs)

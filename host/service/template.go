@@ -9,6 +9,8 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/release/records"
+	"github.com/dodona-project/dodona/host/service/flags"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	"github.com/dodona-project/dodona/internal/spec/limits"
@@ -63,7 +65,7 @@ func (p *Plane) PutRolloutTemplate(tx store.Tx, service string, template *donav1
 // automatic reports whether a service has automatic rollouts.
 func automatic(tx store.ReadTx, service string) (bool, error) {
 	var template donav1.StartRolloutRequest
-	_, err := loadDerived(tx, templateKey(service), &template)
+	_, err := stored.LoadDerived(tx, templateKey(service), &template)
 	return template.Auto, err
 }
 
@@ -101,7 +103,7 @@ func (p *Plane) routedManually(tx store.ReadTx, service string, updating []strin
 		return true, err
 	}
 	policy, policyErr := policyRecord(tx, service)
-	flags, flagsErr := storedFlags(tx, service)
+	rules, flagsErr := flags.Rules(tx, service)
 	weights, _, weightsErr := p.Weights(tx, service)
 	serving, err := p.Variants(tx, service)
 	if len(weights.Weights) > 0 {
@@ -118,7 +120,7 @@ func (p *Plane) routedManually(tx store.ReadTx, service string, updating []strin
 	if errors.Is(err, store.ErrDamaged) { // that must not keep an endpoint from registering
 		return true, nil
 	}
-	return several || policy.GetHoldDisabled() || slices.ContainsFunc(flags, flagrule.Routes), err
+	return several || policy.GetHoldDisabled() || slices.ContainsFunc(rules, flagrule.Routes), err
 }
 
 // makeAutomatic keeps the rest of the service's policy.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/release/lifecycle"
 	"github.com/dodona-project/dodona/host/release/records"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -27,7 +28,7 @@ func variantsKey(service string) string { return "svc/" + service + "/variants" 
 // replaced by the variants that are present, so that none of them counts as new.
 func (p *Plane) VariantHistory(tx store.ReadTx, service string) (*statev1.VariantHistory, error) {
 	history := &statev1.VariantHistory{}
-	_, corrupt, err := loadOld(tx, variantsKey(service), history)
+	_, corrupt, err := stored.LoadOld(tx, variantsKey(service), history)
 	if err == nil && corrupt {
 		err = p.addPresentVariants(tx, service, history)
 	}
@@ -60,7 +61,7 @@ func (p *Plane) PutVariantHistory(tx store.Tx, service string, history *statev1.
 	})
 	pending = pending || history.Suspicions != nil || history.PromotionWatch != nil
 	var old statev1.VariantHistory
-	_, err := loadDerived(tx, variantsKey(service), &old)
+	_, err := stored.LoadDerived(tx, variantsKey(service), &old)
 	if err == nil && !pending {
 		err = tx.IndexDelete(pendingVariantsIndex, service)
 	}
@@ -126,8 +127,8 @@ func addVariant(history *statev1.VariantHistory, record *statev1.VariantRecord) 
 func (p *Plane) addPresentVariants(tx store.ReadTx, service string, history *statev1.VariantHistory) error {
 	var head statev1.ServiceHead
 	var weights statev1.Weights
-	_, headErr := loadDerived(tx, headKey(service), &head)
-	_, weightsErr := loadDerived(tx, weightsKey(service), &weights)
+	_, headErr := stored.LoadDerived(tx, headKey(service), &head)
+	_, weightsErr := stored.LoadDerived(tx, weightsKey(service), &weights)
 	endpoints, err := p.endpointStates(tx, service)
 	for _, c := range head.Cells {
 		addVariant(history, &statev1.VariantRecord{Variant: c.Variant})

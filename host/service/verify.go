@@ -7,7 +7,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/release/pages"
-	"github.com/dodona-project/dodona/host/service/flaghistory"
+	"github.com/dodona-project/dodona/host/service/flags"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -21,10 +22,10 @@ func (p *Plane) Verify(tx store.ReadTx, service string) (records int, problems [
 	v.read(headKey(service), &head)
 	endpoints := v.all(endpointIndex(service), func(id string) string { return endpointKey(service, id) },
 		func() proto.Message { return new(statev1.EndpointState) })
-	flags := v.all(flagIndex(service), func(flag string) string { return flagKey(service, flag) },
+	flagCount := v.all(flags.Index(service), func(flag string) string { return flags.Key(service, flag) },
 		func() proto.Message { return new(statev1.FlagState) })
 	v.all(ingressIndex(service), ingressKey, func() proto.Message { return new(statev1.IngressState) })
-	v.all(flaghistory.Index(service), func(member string) string { return flaghistory.Key(service, member) },
+	v.all(flags.HistoryIndex(service), func(member string) string { return flags.HistoryKey(service, member) },
 		func() proto.Message { return new(statev1.FlagChangeRecord) })
 	var weights statev1.Weights
 	v.read(weightsKey(service), &weights)
@@ -39,8 +40,8 @@ func (p *Plane) Verify(tx store.ReadTx, service string) (records int, problems [
 	if v.err != nil {
 		return 0, nil, v.err
 	}
-	if int(head.Endpoints) != endpoints || int(head.Flags) != flags {
-		v.problem("the head counts %d endpoints and %d flags, there are %d and %d", head.Endpoints, head.Flags, endpoints, flags)
+	if int(head.Endpoints) != endpoints || int(head.Flags) != flagCount {
+		v.problem("the head counts %d endpoints and %d flags, there are %d and %d", head.Endpoints, head.Flags, endpoints, flagCount)
 	}
 	live := 0
 	for _, c := range head.Cells {
@@ -80,8 +81,8 @@ func (v *verifier) read(key string, m proto.Message) (exists bool) {
 	if !rec.Exists() {
 		return false
 	}
-	if err := parse(key, rec.Value, m); errors.Is(err, errLacking) {
-		v.problem("record %s: %v", key, errLacking)
+	if err := stored.Parse(key, rec.Value, m); errors.Is(err, stored.ErrLacking) {
+		v.problem("record %s: %v", key, stored.ErrLacking)
 		return true
 	} else if err != nil {
 		v.problem("record %s does not parse as %s", key, m.ProtoReflect().Descriptor().FullName())

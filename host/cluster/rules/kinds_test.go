@@ -52,14 +52,14 @@ func flagRequest(serverOnly bool) *donav1.SetFlagRequest {
 
 func (e *editor) flag(serverOnly bool) {
 	e.Helper()
-	must(e, e.plane.SetFlag(e.Context(), "admin", flagRequest(serverOnly)))
+	must(e, e.plane.Flags.Set(e.Context(), "admin", flagRequest(serverOnly)))
 }
 
 func (e *editor) deleteFlag() {
 	e.Helper()
 	req := flagRequest(false)
 	req.Delete = true
-	must(e, e.plane.SetFlag(e.Context(), "admin", req))
+	must(e, e.plane.Flags.Set(e.Context(), "admin", req))
 }
 
 func (e *editor) serverOnly() bool {
@@ -159,10 +159,10 @@ func TestRefillingAnAdoptedStoreLoosensNothing(t *testing.T) {
 	if !refusal.Is(err, refusal.Precondition) {
 		t.Errorf("an ingress rule without its regions: %v", err)
 	}
-	if err := h.plane.SetFlag(rules.FromFiles(t.Context()), "admin", flagRequest(false)); !refusal.Is(err, refusal.Precondition) {
+	if err := h.plane.Flags.Set(rules.FromFiles(t.Context()), "admin", flagRequest(false)); !refusal.Is(err, refusal.Precondition) {
 		t.Errorf("a file with a public flag: %v", err)
 	}
-	must(t, h.plane.SetFlag(rules.FromFiles(t.Context()), "admin", flagRequest(true)))
+	must(t, h.plane.Flags.Set(rules.FromFiles(t.Context()), "admin", flagRequest(true)))
 	h.route("pay", "de")
 	h.unroute("pay")
 }

@@ -18,7 +18,7 @@ func All(plane *service.Plane, log *audit.Log) rules.Kinds {
 		plane.ResidencyRules(),
 		plane.SharingRules(),
 		plane.IngressRules(),
-		plane.ServerOnlyRules(),
+		plane.Flags.ServerOnlyRules(),
 		identity.RevocationRules(log),
 		identity.TokenRules(log),
 		access.TokenRules(log),

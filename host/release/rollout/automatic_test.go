@@ -197,7 +197,7 @@ func (r *releases) run(command string) {
 		r.must(r.c.SetWeights(r.ctx, "local:dev", req, func(store.ReadTx) error { return nil }))
 	case "flag": // to a variant, or off
 		rule := &donav1.FlagRule{Service: svc, Flag: "beta", RolloutPercent: 10, RolloutVariant: arg, Disabled: arg == "off"}
-		r.must(r.plane.SetFlag(r.ctx, "local:dev", &donav1.SetFlagRequest{Rule: rule}))
+		r.must(r.plane.Flags.Set(r.ctx, "local:dev", &donav1.SetFlagRequest{Rule: rule}))
 	case "deploy": // a variant, or done
 		r.update(func(tx store.Tx) error {
 			if r.deploying = arg != "done"; !r.deploying {

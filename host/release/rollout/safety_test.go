@@ -615,7 +615,7 @@ func TestControls(t *testing.T) {
 	})
 	withRig(t, "abort lists flags and rollback ends them", func(r *rig) {
 		rule := &donav1.FlagRule{Service: svc, Flag: "beta", RolloutFraction: 10, RolloutVariant: "v2"}
-		if err := r.plane.SetFlag(r.ctx, "local:dev", &donav1.SetFlagRequest{Rule: rule}); err != nil {
+		if err := r.plane.Flags.Set(r.ctx, "local:dev", &donav1.SetFlagRequest{Rule: rule}); err != nil {
 			r.t.Fatal(err)
 		}
 		r.begin("")

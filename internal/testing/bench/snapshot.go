@@ -106,7 +106,7 @@ func fullSnapshots(conns, endpoints int) (medians []float64, size int, err error
 	medians, err = turns(2*repeats,
 		side("grpc", func() error {
 			flip = 1 - flip
-			return d.plane.SetFlag(ctx, "bench", &donav1.SetFlagRequest{Rule: &donav1.FlagRule{
+			return d.plane.Flags.Set(ctx, "bench", &donav1.SetFlagRequest{Rule: &donav1.FlagRule{
 				Service: "checkout", Flag: "f", RolloutPercent: 50 + flip, RolloutVariant: "v1"}})
 		}),
 		side("raw", func() error {

@@ -1,4 +1,4 @@
-package service
+package flags
 
 import (
 	"encoding/json"
@@ -49,7 +49,7 @@ func oneRule(op donav1.TargetingRule_Operator, values ...string) *donav1.FlagRul
 // The host refuses what the golden table of operators calls refused, at the same
 // field, and nothing else of it.
 func TestOperators(t *testing.T) {
-	text, err := os.ReadFile("../../internal/routing/match/testdata/operators.json")
+	text, err := os.ReadFile("../../../internal/routing/match/testdata/operators.json")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +71,7 @@ func TestOperators(t *testing.T) {
 			n = int32(i)
 		}
 		rule := oneRule(donav1.TargetingRule_Operator(n), g.Values...)
-		err := CheckFlag(&donav1.SetFlagRequest{Rule: rule})
+		err := Check(&donav1.SetFlagRequest{Rule: rule})
 		switch {
 		case g.Refused == "" && err != nil:
 			t.Errorf("%s %.60q: %v", g.Operator, g.Values, err)
@@ -100,7 +100,7 @@ func TestHostAndClientsAgree(t *testing.T) {
 			rule.Targeting = append(rule.Targeting, &donav1.TargetingRule{Attribute: "a", Variant: "v2",
 				Operator: donav1.TargetingRule_Operator(rapid.IntRange(-1, 16).Draw(t, "operator")), Values: rapid.SliceOfN(values, 0, 2).Draw(t, "values")})
 		}
-		err := CheckFlag(&donav1.SetFlagRequest{Rule: rule})
+		err := Check(&donav1.SetFlagRequest{Rule: rule})
 		why, is := broken(t, rule)
 		if (err != nil) != is {
 			t.Fatalf("the host says %v, a client %q", err, why)
@@ -121,11 +121,11 @@ func TestHostAndClientsAgree(t *testing.T) {
 
 func TestFlagWithDroppedFieldsIsRejected(t *testing.T) {
 	rule := &donav1.FlagRule{Service: "web", Flag: "f", RolloutPercent: 100, RolloutVariant: "v2", HashVersion: 2}
-	if err := CheckFlag(&donav1.SetFlagRequest{Rule: rule}); err == nil {
+	if err := Check(&donav1.SetFlagRequest{Rule: rule}); err == nil {
 		t.Error("accepted a flag whose prerequisites a client may have dropped")
 	}
 	rule.Extended = true
-	if err := CheckFlag(&donav1.SetFlagRequest{Rule: rule}); err != nil {
+	if err := Check(&donav1.SetFlagRequest{Rule: rule}); err != nil {
 		t.Errorf("removing the last extended field on purpose: %v", err)
 	}
 }

@@ -1,4 +1,4 @@
-package service
+package flags
 
 import (
 	"cmp"
@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/service/reports"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -22,12 +23,14 @@ const (
 	typeErrorMemory  = 24 * time.Hour // the count restarts after this long without one
 )
 
-func exposureIndex(service string) string     { return "exp/" + service }
-func exposureKey(service, flag string) string { return "exp/" + service + "/" + flag }
+func exposureIndex(service string) string { return "exp/" + service }
 
-// addExposures adds the exposures of the last minute, the time of use and type errors to the
+// ExposureKey names the record of a flag's exposure counts.
+func ExposureKey(service, flag string) string { return "exp/" + service + "/" + flag }
+
+// AddExposures adds the exposures of the last minute, the time of use and type errors to the
 // records of the flags in uses. Unknown flags are skipped, so there are no more records than flags.
-func addExposures(tx store.Tx, service string, counts map[reports.Exposure]uint64, uses map[string]uint64, wall time.Time) error {
+func AddExposures(tx store.Tx, service string, counts map[reports.Exposure]uint64, uses map[string]uint64, wall time.Time) error {
 	oldest := wall.Unix() - exposureSeconds
 	byFlag := map[string][]reports.Exposure{}
 	for s := range counts {
@@ -40,9 +43,9 @@ func addExposures(tx store.Tx, service string, counts map[reports.Exposure]uint6
 		return err
 	}
 	for _, flag := range flags {
-		key := exposureKey(service, flag)
+		key := ExposureKey(service, flag)
 		var w statev1.ExposureWindow
-		if _, err := loadDerived(tx, key, &w); err != nil {
+		if _, err := stored.LoadDerived(tx, key, &w); err != nil {
 			return err
 		}
 		if len(byFlag[flag]) == 0 && uses[flag] == 0 && wall.Sub(time.UnixMilli(w.UsedMs)) < lastUsePrecision {
@@ -71,7 +74,7 @@ func addExposures(tx store.Tx, service string, counts map[reports.Exposure]uint6
 // existingFlags filters flags. It reads a flag's own record, which can be large, only if
 // the flag has no exposure record yet.
 func existingFlags(tx store.ReadTx, service string, flags []string) (existing []string, err error) {
-	for _, key := range []func(service, flag string) string{exposureKey, flagKey} {
+	for _, key := range []func(service, flag string) string{ExposureKey, Key} {
 		var keys, missing []string
 		for _, flag := range flags {
 			keys = append(keys, key(service, flag))
@@ -99,18 +102,18 @@ func recentTypeErrors(w *statev1.ExposureWindow, wall time.Time) uint64 {
 	return w.TypeErrors
 }
 
-// FlagDetails describes flags, without their definitions. wall is the host's wall clock.
-func (p *Plane) FlagDetails(tx store.ReadTx, flags []*statev1.FlagState, wall time.Time) ([]*donav1.FlagDetail, error) {
+// Details describes flags, without their definitions. wall is the host's wall clock.
+func Details(tx store.ReadTx, flags []*statev1.FlagState, wall time.Time) ([]*donav1.FlagDetail, error) {
 	keys, details := make([]string, len(flags)), make([]*donav1.FlagDetail, len(flags))
 	for i, f := range flags {
-		keys[i] = exposureKey(f.Rule.Service, f.Rule.Flag)
+		keys[i] = ExposureKey(f.Rule.Service, f.Rule.Flag)
 	}
 	if _, err := tx.GetMany(keys...); err != nil {
 		return nil, err
 	}
 	for i, f := range flags {
 		var w statev1.ExposureWindow
-		if _, err := loadDerived(tx, keys[i], &w); err != nil {
+		if _, err := stored.LoadDerived(tx, keys[i], &w); err != nil {
 			return nil, err
 		}
 		details[i] = &donav1.FlagDetail{
@@ -170,25 +173,25 @@ func forgetExposures(tx store.Tx, service, flag string) error {
 	if err := tx.IndexDelete(exposureIndex(service), flag); err != nil {
 		return err
 	}
-	return tx.Delete(exposureKey(service, flag))
+	return tx.Delete(ExposureKey(service, flag))
 }
 
 // Exposures sums up the last minute of every flag of a service, sorted by flag,
 // variant, reason and version; the 1,000 largest rows. wall is the host's wall
 // clock.
-func (p *Plane) Exposures(tx store.ReadTx, service string, wall time.Time) ([]*donav1.ExposureCount, error) {
+func Exposures(tx store.ReadTx, service string, wall time.Time) ([]*donav1.ExposureCount, error) {
 	oldest := wall.Unix() - exposureSeconds
 	flags, err := tx.Scan(exposureIndex(service), uint64(max(oldest, 0))+1, store.MaxScore, 0)
 	if err != nil || len(flags) == 0 {
 		return nil, err
 	}
-	if err := store.Fetch(tx, flags, func(flag string) string { return exposureKey(service, flag) }); err != nil {
+	if err := store.Fetch(tx, flags, func(flag string) string { return ExposureKey(service, flag) }); err != nil {
 		return nil, err
 	}
 	sums := map[reports.Evaluation]uint64{}
 	for _, f := range flags {
 		var w statev1.ExposureWindow
-		_, err := store.Load(tx, exposureKey(service, f.Member), &w)
+		_, err := store.Load(tx, ExposureKey(service, f.Member), &w)
 		if errors.Is(err, store.ErrDamaged) {
 			continue // a minute's counts of one flag
 		}

@@ -1,10 +1,11 @@
-package service
+package flags
 
 import (
 	"cmp"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"google.golang.org/protobuf/proto"
@@ -16,6 +17,59 @@ import (
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 )
+
+// Limits of a FlagInfo, in bytes.
+const (
+	maxDescriptionLen = 1024
+	maxOwnerLen       = 256
+)
+
+// Check validates a SetFlag request without reading the store.
+func Check(req *donav1.SetFlagRequest) error {
+	rule := req.GetRule()
+	if rule == nil {
+		return refusal.Field("rule", "is required and must name the service and the flag")
+	}
+	if err := refusal.Check("rule.service", limits.Service(rule.Service)); err != nil {
+		return err
+	}
+	if err := refusal.Check("rule.flag", limits.Name(strings.TrimPrefix(rule.Flag, flagrule.SegmentPrefix))); err != nil {
+		return err
+	}
+	if err := refusal.Check("reason", limits.Text(req.Reason, limits.ReasonLen)); err != nil || req.Delete {
+		return err
+	}
+	if err := checkFlagInfo(req.Info); err != nil {
+		return err
+	}
+	if flagrule.IsSegment(rule) && req.Info.GetServerOnly() {
+		return refusal.Field("info.server_only", "applies only to flags; browsers never receive segments")
+	}
+	if !flagrule.IsSegment(rule) && strings.HasPrefix(rule.Flag, flagrule.SegmentPrefix) {
+		return refusal.Field("rule.type", "must be SEGMENT if the key starts with %q", flagrule.SegmentPrefix)
+	}
+	if rule.RolloutPercent > 100 {
+		return refusal.Field("rule.rollout_percent", "must be between 0 and 100, got %d", rule.RolloutPercent)
+	}
+	if most := min(99, 100*(100-rule.RolloutPercent)); rule.RolloutFraction > most {
+		return refusal.Field("rule.rollout_fraction", "must be at most %d, got %d", most, rule.RolloutFraction)
+	}
+	if rule.RolloutVariant != "" || rule.RolloutPercent+rule.RolloutFraction > 0 {
+		if err := refusal.Check("rule.rollout_variant", limits.Name(rule.RolloutVariant)); err != nil {
+			return err
+		}
+	}
+	if err := checkHashVersion(rule); err != nil {
+		return err
+	}
+	return checkRules(rule)
+}
+
+func checkFlagInfo(info *donav1.FlagInfo) error {
+	description := strings.ReplaceAll(info.GetDescription(), "\n", " ")
+	return cmp.Or(refusal.Check("info.description", limits.Text(description, maxDescriptionLen)),
+		refusal.Check("info.owner", limits.Text(info.GetOwner(), maxOwnerLen)))
+}
 
 // checkHashVersion also catches a client that read an extended flag and lost the fields
 // that it does not know. Storing the remainder could select more requests than intended.
@@ -90,7 +144,7 @@ func checkUpdate(tx store.ReadTx, old, next *donav1.FlagRule) error {
 	if !refers && (old == nil || slices.EqualFunc(old.Values, next.Values, sameVariant)) {
 		return nil
 	}
-	flags, err := storedFlags(tx, next.Service)
+	flags, err := Rules(tx, next.Service)
 	if err != nil {
 		return err
 	}
@@ -109,18 +163,11 @@ func checkUpdate(tx store.ReadTx, old, next *donav1.FlagRule) error {
 
 // checkUnreferenced rejects the deletion of a flag or segment that another depends on.
 func checkUnreferenced(tx store.ReadTx, service, key string) error {
-	flags, err := storedFlags(tx, service)
+	flags, err := Rules(tx, service)
 	for _, f := range flags {
 		if slices.ContainsFunc(flagrule.AllConditions(f), func(c *donav1.Condition) bool { return flagrule.Reference(c) == key }) {
 			return refusal.New(refusal.Precondition, "%s depends on %s; remove that condition first", flagrule.Describe(f.Flag), flagrule.Describe(key))
 		}
 	}
 	return err
-}
-
-// storedFlags reads a service's flags and segments, except corrupt ones.
-func storedFlags(tx store.ReadTx, service string) ([]*donav1.FlagRule, error) {
-	s := &Snapshot{Config: &donav1.ConfigSnapshot{}}
-	err := s.readFlags(tx, service, &Snapshot{})
-	return s.Config.Flags, err
 }

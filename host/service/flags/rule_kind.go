@@ -1,21 +1,22 @@
-package service
+package flags
 
 import (
 	"cmp"
 	"strings"
 
 	"github.com/dodona-project/dodona/host/cluster/rules"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // ServerOnlyRules lets the hosts remember which flags are server-only.
-func (p *Plane) ServerOnlyRules() rules.Kind {
+func (m *Manager) ServerOnlyRules() rules.Kind {
 	return rules.Kind{
-		Key: flagKey("*", "*"), Hides: true, Numerous: true, Read: readServerOnly, Restore: p.restoreServerOnly, Describe: describeServerOnly,
+		Key: Key("*", "*"), Hides: true, Numerous: true, Read: readServerOnly, Restore: m.restoreServerOnly, Describe: describeServerOnly,
 		Subjects: func(tx store.ReadTx) (subjects []string, err error) {
-			err = eachMember(tx, flagIndex, func(service, flag string) { subjects = append(subjects, service+"/"+flag) })
+			err = m.services.EachMember(tx, Index, func(service, flag string) { subjects = append(subjects, service+"/"+flag) })
 			return subjects, err
 		},
 	}
@@ -23,27 +24,28 @@ func (p *Plane) ServerOnlyRules() rules.Kind {
 
 func readServerOnly(record store.Record) ([]*rules.Rule, error) {
 	var state statev1.FlagState
-	if err := parse("flag", record.Value, &state); err != nil || !state.Info.GetServerOnly() {
+	if err := stored.Parse("flag", record.Value, &state); err != nil || !state.Info.GetServerOnly() {
 		return nil, err
 	}
 	return []*rules.Rule{{Value: []byte{1}}}, nil
 }
 
-func (p *Plane) restoreServerOnly(tx store.Tx, actor, subject string, _ []*rules.Rule) error {
+func (m *Manager) restoreServerOnly(tx store.Tx, actor, subject string, _ []*rules.Rule) error {
 	service, flag, _ := strings.Cut(subject, "/")
 	var state statev1.FlagState
-	if version, err := load(tx, flagKey(service, flag), &state); err != nil || version == 0 {
+	if version, err := stored.Load(tx, Key(service, flag), &state); err != nil || version == 0 {
 		return err
 	}
 	state.Info = cmp.Or(state.Info, new(donav1.FlagInfo))
 	state.Info.ServerOnly = true
-	refused := p.writeFlags(tx, actor, "", &donav1.SetFlagRequest{
+	w := Writer{manager: m, tx: tx}
+	refused := w.write(actor, "", &donav1.SetFlagRequest{
 		Rule: state.Rule, Info: state.Info, DisabledByFile: state.DisabledByFile, Reason: rules.RestoreReason,
 	})
 	if refused == nil {
 		return nil
 	}
-	return cmp.Or(store.Save(tx, flagKey(service, flag), &state), refused)
+	return cmp.Or(store.Save(tx, Key(service, flag), &state), refused)
 }
 
 func describeServerOnly(subject string, rule *rules.Rule) string {

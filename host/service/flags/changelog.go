@@ -1,9 +1,4 @@
-// Package flaghistory stores the past changes of flags and segments. They are outside
-// the audit chain, so they can contain rule values and can be deleted. Package service
-// writes them in the transaction of each change.
-//
-// Adding and trimming use only the index, so a corrupt record cannot block a change.
-package flaghistory
+package flags
 
 import (
 	"bytes"
@@ -31,14 +26,17 @@ const (
 	smallLists = 1 << 10 // lists up to this many bytes are copied into every change
 )
 
-// Index names the index of a service's changes.
-func Index(service string) string { return "flaghistory/" + service }
+// HistoryIndex names the index of a service's changes.
+func HistoryIndex(service string) string { return "flaghistory/" + service }
 
-// Key names the record of an index member.
-func Key(service, member string) string { return Index(service) + "/" + member }
+// HistoryKey names the record of an index member.
+func HistoryKey(service, member string) string { return HistoryIndex(service) + "/" + member }
 
-// History is the index of a service's changes, within one transaction.
-type History struct {
+// changeLog is the index of a service's past changes, within one transaction. The changes are
+// outside the audit chain, so they can contain rule values and can be deleted.
+//
+// Adding and trimming use only the index, so a corrupt record cannot block a change.
+type changeLog struct {
 	service string
 	entries []entry // oldest first
 	latest  map[string]uint64
@@ -51,10 +49,10 @@ type entry struct {
 	unixMS       int64
 }
 
-// Open reads a service's index.
-func Open(tx store.ReadTx, service string) (*History, error) {
-	members, err := tx.Scan(Index(service), 0, store.MaxScore, 0)
-	h := &History{service: service, latest: map[string]uint64{}}
+// openChangeLog reads a service's index.
+func openChangeLog(tx store.ReadTx, service string) (*changeLog, error) {
+	members, err := tx.Scan(HistoryIndex(service), 0, store.MaxScore, 0)
+	h := &changeLog{service: service, latest: map[string]uint64{}}
 	for _, m := range members {
 		flag, rest, _ := strings.Cut(m.Member, "/")
 		e := entry{member: m.Member, flag: flag, unixMS: int64(m.Score)}
@@ -64,16 +62,16 @@ func Open(tx store.ReadTx, service string) (*History, error) {
 	return h, err
 }
 
-func (h *History) note(e entry) {
+func (h *changeLog) note(e entry) {
 	h.entries, h.latest[e.flag] = append(h.entries, e), max(h.latest[e.flag], e.number)
 }
 
-// Latest returns the number of a flag's newest change, or 0.
-func (h *History) Latest(flag string) uint64 { return h.latest[flag] }
+// latestNumber returns the number of a flag's newest change, or 0.
+func (h *changeLog) latestNumber(flag string) uint64 { return h.latest[flag] }
 
-// Add stores a change, whose definitions come from Split. Large lists are stored only by
+// add stores a change, whose definitions come from splitDefinition. Large lists are stored only by
 // the change that replaces them. Without withLists, none are stored.
-func (h *History) Add(tx store.Tx, flag string, withLists bool, c *statev1.FlagChangeRecord) error {
+func (h *changeLog) add(tx store.Tx, flag string, withLists bool, c *statev1.FlagChangeRecord) error {
 	replaced := !bytes.Equal(c.Before.GetListsSha256(), c.After.GetListsSha256())
 	for _, d := range []*statev1.FlagDefinition{c.Before, c.After} {
 		if d != nil && (!withLists || len(d.Lists) > smallLists && (d == c.After || !replaced)) {
@@ -83,15 +81,15 @@ func (h *History) Add(tx store.Tx, flag string, withLists bool, c *statev1.FlagC
 	e := entry{flag: flag, number: c.Number, size: proto.Size(c), unixMS: c.UnixMs}
 	e.member = fmt.Sprintf("%s/%010d/%d", flag, e.number, e.size) // padded, to sort within a millisecond
 	h.note(e)
-	if err := store.Save(tx, Key(h.service, e.member), c); err != nil {
+	if err := store.Save(tx, HistoryKey(h.service, e.member), c); err != nil {
 		return err
 	}
-	return tx.IndexPut(Index(h.service), e.member, uint64(e.unixMS))
+	return tx.IndexPut(HistoryIndex(h.service), e.member, uint64(e.unixMS))
 }
 
-// Trim enforces the limits. If the service has too many bytes, only flags above an equal
+// trim enforces the limits. If the service has too many bytes, only flags above an equal
 // share lose changes, so that a few large lists cannot displace everything else.
-func (h *History) Trim(tx store.Tx) error {
+func (h *changeLog) trim(tx store.Tx) error {
 	changes, size := len(h.entries), 0
 	flagChanges, flagSize := map[string]int{}, map[string]int{}
 	count := func(e entry, n int) {
@@ -113,37 +111,37 @@ func (h *History) Trim(tx store.Tx) error {
 	})
 }
 
-// Delete removes all changes of a flag.
-func (h *History) Delete(tx store.Tx, flag string) error {
+// delete removes all changes of a flag.
+func (h *changeLog) delete(tx store.Tx, flag string) error {
 	return h.remove(tx, func(e entry) bool { return e.flag == flag })
 }
 
-func (h *History) remove(tx store.Tx, selected func(entry) bool) (err error) {
+func (h *changeLog) remove(tx store.Tx, selected func(entry) bool) (err error) {
 	h.entries = slices.DeleteFunc(h.entries, func(e entry) bool {
 		if err != nil || !selected(e) {
 			return false
 		}
-		err = store.PurgeMember(tx, Index(h.service), Key(h.service, ""), e.member)
+		err = store.PurgeMember(tx, HistoryIndex(h.service), HistoryKey(h.service, ""), e.member)
 		return true
 	})
 	return err
 }
 
-// Changes returns a flag's changes, newest first. It completes their definitions from each
+// changes returns a flag's changes, newest first. It completes their definitions from each
 // other and from the current rule, which may be nil. A corrupt change has no action.
-func (h *History) Changes(tx store.ReadTx, flag string, current *donav1.FlagRule) ([]*statev1.FlagChangeRecord, error) {
+func (h *changeLog) changes(tx store.ReadTx, flag string, current *donav1.FlagRule) ([]*statev1.FlagChangeRecord, error) {
 	var changes []*statev1.FlagChangeRecord
 	var keys []string
 	for _, e := range slices.Backward(h.entries) {
 		if e.flag == flag {
-			changes, keys = append(changes, &statev1.FlagChangeRecord{Number: e.number, UnixMs: e.unixMS}), append(keys, Key(h.service, e.member))
+			changes, keys = append(changes, &statev1.FlagChangeRecord{Number: e.number, UnixMs: e.unixMS}), append(keys, HistoryKey(h.service, e.member))
 		}
 	}
 	records, err := tx.GetMany(keys...)
 	if err != nil {
 		return nil, err
 	}
-	definitions := []*statev1.FlagDefinition{Split(current, nil)}
+	definitions := []*statev1.FlagDefinition{splitDefinition(current, nil)}
 	for i, rec := range records {
 		if c := new(statev1.FlagChangeRecord); proto.Unmarshal(rec.Value, c) == nil && c.Number == changes[i].Number {
 			changes[i], definitions = c, append(definitions, c.Before, c.After)
@@ -161,8 +159,8 @@ func (h *History) Changes(tx store.ReadTx, flag string, current *donav1.FlagRule
 	return changes, nil
 }
 
-// LatestInfo returns the newest FlagInfo in the result of Changes, or nil.
-func LatestInfo(changes []*statev1.FlagChangeRecord) *donav1.FlagInfo {
+// latestInfo returns the newest FlagInfo in the result of changes, or nil.
+func latestInfo(changes []*statev1.FlagChangeRecord) *donav1.FlagInfo {
 	for _, c := range changes {
 		if d := cmp.Or(c.After, c.Before); d != nil {
 			return d.Info
@@ -171,8 +169,8 @@ func LatestInfo(changes []*statev1.FlagChangeRecord) *donav1.FlagInfo {
 	return nil
 }
 
-// Split converts a rule, without its version, to the stored form. It returns nil for nil.
-func Split(rule *donav1.FlagRule, info *donav1.FlagInfo) *statev1.FlagDefinition {
+// splitDefinition converts a rule, without its version, to the stored form. It returns nil for nil.
+func splitDefinition(rule *donav1.FlagRule, info *donav1.FlagInfo) *statev1.FlagDefinition {
 	if rule == nil {
 		return nil
 	}
@@ -190,8 +188,8 @@ func Split(rule *donav1.FlagRule, info *donav1.FlagInfo) *statev1.FlagDefinition
 	return &statev1.FlagDefinition{Scalars: scalars, Info: info, Lists: encoded, ListsSha256: sum[:]}
 }
 
-// Join reverses Split. It returns nil if the definition is nil or its lists were not kept.
-func Join(d *statev1.FlagDefinition) *donav1.FlagRule {
+// JoinDefinition reverses splitDefinition. It returns nil if the definition is nil or its lists were not kept.
+func JoinDefinition(d *statev1.FlagDefinition) *donav1.FlagRule {
 	rule := new(donav1.FlagRule)
 	if d.GetLists() == nil || d.Scalars == nil || proto.Unmarshal(d.Lists, rule) != nil {
 		return nil

@@ -1,4 +1,4 @@
-package service
+package flags
 
 import (
 	"bytes"
@@ -10,7 +10,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/refusal"
-	"github.com/dodona-project/dodona/host/service/flaghistory"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	"github.com/dodona-project/dodona/internal/spec/limits"
@@ -22,23 +22,9 @@ func checkFlagNames(service, key string) error {
 	return cmp.Or(refusal.Check("service", limits.Service(service)), refusal.Check("flag", limits.Name(strings.TrimPrefix(key, flagrule.SegmentPrefix))))
 }
 
-// FlagState reads one flag or segment. Refusals: Invalid, NotFound.
-func (p *Plane) FlagState(tx store.ReadTx, service, key string) (*statev1.FlagState, error) {
-	if err := checkFlagNames(service, key); err != nil {
-		return nil, err
-	}
-	state := new(statev1.FlagState)
-	version, err := load(tx, flagKey(service, key), state)
-	if version == 0 {
-		return nil, cmp.Or(err, errNoFlag(service, key))
-	}
-	state.Rule.Version = version
-	return state, nil
-}
-
-// FlagHistory returns the changes of a flag or segment, newest first. Refusals: Invalid,
+// History returns the changes of a flag or segment, newest first. Refusals: Invalid,
 // NotFound (it does not exist and has no history).
-func (p *Plane) FlagHistory(tx store.ReadTx, service, key string) ([]*statev1.FlagChangeRecord, error) {
+func History(tx store.ReadTx, service, key string) ([]*statev1.FlagChangeRecord, error) {
 	f, err := loadFlagPast(tx, service, key)
 	return f.changes, err
 }
@@ -55,26 +41,26 @@ func loadFlagPast(tx store.ReadTx, service, key string) (f *flagPast, err error)
 	if err := checkFlagNames(service, key); err != nil {
 		return f, err
 	}
-	if f.version, _, err = loadOld(tx, flagKey(service, key), &f.current); err != nil {
+	if f.version, _, err = stored.LoadOld(tx, Key(service, key), &f.current); err != nil {
 		return f, err
 	}
-	history, err := flaghistory.Open(tx, service)
+	history, err := openChangeLog(tx, service)
 	if err != nil {
 		return f, err
 	}
-	if f.changes, err = history.Changes(tx, key, f.current.Rule); err == nil && f.version == 0 && len(f.changes) == 0 {
+	if f.changes, err = history.changes(tx, key, f.current.Rule); err == nil && f.version == 0 && len(f.changes) == 0 {
 		err = errNoFlag(service, key)
 	}
 	return f, err
 }
 
-// RevertFlag restores an earlier definition. It returns the new change, and notes on what
+// Revert restores an earlier definition. It returns the new change, and notes on what
 // it did to the kill switch and to server_only. Refusals: see the RPC.
-func (p *Plane) RevertFlag(ctx context.Context, actor string, req *donav1.RevertFlagRequest) (change *statev1.FlagChangeRecord, notes []string, err error) {
+func (m *Manager) Revert(ctx context.Context, actor string, req *donav1.RevertFlagRequest) (change *statev1.FlagChangeRecord, notes []string, err error) {
 	if err := refusal.Check("reason", limits.Text(req.Reason, limits.ReasonLen)); err != nil {
 		return nil, nil, err
 	}
-	err = p.Transact(store.WithPriority(ctx, store.Critical), store.Hard, func(tx store.Tx, p *Plane) error {
+	err = m.Transact(store.WithPriority(ctx, store.Critical), store.Hard, func(tx store.Tx, w *Writer) error {
 		f, err := loadFlagPast(tx, req.Service, req.Flag)
 		if err != nil {
 			return err
@@ -87,7 +73,7 @@ func (p *Plane) RevertFlag(ctx context.Context, actor string, req *donav1.Revert
 			return err
 		}
 		set.DisabledByFile = f.current.DisabledByFile
-		if err := p.writeFlags(tx, actor, "revert", set); err != nil {
+		if err := w.write(actor, "revert", set); err != nil {
 			return err
 		}
 		if f, err = loadFlagPast(tx, req.Service, req.Flag); err == nil {
@@ -114,7 +100,7 @@ func (f *flagPast) revert(req *donav1.RevertFlagRequest) (set *donav1.SetFlagReq
 	if err != nil {
 		return nil, nil, err
 	}
-	set = &donav1.SetFlagRequest{Rule: flaghistory.Join(target), Info: cmp.Or(target.Info, &donav1.FlagInfo{}), Reason: req.Reason}
+	set = &donav1.SetFlagRequest{Rule: JoinDefinition(target), Info: cmp.Or(target.Info, &donav1.FlagInfo{}), Reason: req.Reason}
 	if set.Rule == nil {
 		return nil, nil, refusal.New(refusal.NotFound, "the rules of that definition of %s were not kept; choose another change", name)
 	}
@@ -128,7 +114,7 @@ func (f *flagPast) revert(req *donav1.RevertFlagRequest) (set *donav1.SetFlagReq
 	}
 	info := f.current.Info
 	if f.current.Rule == nil {
-		info = flaghistory.LatestInfo(f.changes)
+		info = latestInfo(f.changes)
 	}
 	switch {
 	case info.GetServerOnly() && !set.Info.ServerOnly:
@@ -145,7 +131,7 @@ func (f *flagPast) revert(req *donav1.RevertFlagRequest) (set *donav1.SetFlagReq
 // definition finds the definition after a change or, if to is nil, the previous one.
 func (f *flagPast) definition(name string, to *uint64) (*statev1.FlagDefinition, error) {
 	if latest := f.changes[0]; to == nil {
-		previous, now := latest.Before, flaghistory.Split(f.current.Rule, nil)
+		previous, now := latest.Before, splitDefinition(f.current.Rule, nil)
 		if !proto.Equal(now.GetScalars(), latest.After.GetScalars()) || !bytes.Equal(now.GetListsSha256(), latest.After.GetListsSha256()) {
 			previous = latest.After // the flag is corrupt, or a host without history changed it
 		}
@@ -171,22 +157,22 @@ func (f *flagPast) definition(name string, to *uint64) (*statev1.FlagDefinition,
 	return found, nil
 }
 
-// DeleteFlagHistory deletes the changes of a flag or segment. Refusals: Invalid, NotFound.
-func (p *Plane) DeleteFlagHistory(ctx context.Context, actor string, req *donav1.DeleteFlagHistoryRequest) error {
+// DeleteHistory deletes the changes of a flag or segment. Refusals: Invalid, NotFound.
+func (m *Manager) DeleteHistory(ctx context.Context, actor string, req *donav1.DeleteFlagHistoryRequest) error {
 	if err := cmp.Or(checkFlagNames(req.Service, req.Flag), refusal.Check("reason", limits.Text(req.Reason, limits.ReasonLen))); err != nil {
 		return err
 	}
-	return p.store.Update(store.WithPriority(ctx, store.Critical), store.Hard, func(tx store.Tx) error {
-		history, err := flaghistory.Open(tx, req.Service)
+	return m.store.Update(store.WithPriority(ctx, store.Critical), store.Hard, func(tx store.Tx) error {
+		history, err := openChangeLog(tx, req.Service)
 		if err != nil {
 			return err
 		}
-		if history.Latest(req.Flag) == 0 {
+		if history.latestNumber(req.Flag) == 0 {
 			return refusal.New(refusal.NotFound, "%s of service %s has no history", flagrule.Describe(req.Flag), req.Service)
 		}
-		if err := history.Delete(tx, req.Flag); err != nil {
+		if err := history.delete(tx, req.Flag); err != nil {
 			return err
 		}
-		return p.audit.Append(tx, req.Service, audit.Entry{Kind: "flag.history.delete", Actor: actor, Detail: map[string]string{"flag": req.Flag, "reason": req.Reason}})
+		return m.audit.Append(tx, req.Service, audit.Entry{Kind: "flag.history.delete", Actor: actor, Detail: map[string]string{"flag": req.Flag, "reason": req.Reason}})
 	})
 }

@@ -1,4 +1,4 @@
-package flaghistory
+package flags
 
 import (
 	"fmt"
@@ -33,22 +33,22 @@ func TestTrim(t *testing.T) {
 				for _, f := range c.written {
 					for i := range f.count * f.changes {
 						at++
-						if err := tx.IndexPut(Index("web"), fmt.Sprintf("%s%d/%010d/%d", f.prefix, i/f.changes, i%f.changes+1, f.size), at); err != nil {
+						if err := tx.IndexPut(HistoryIndex("web"), fmt.Sprintf("%s%d/%010d/%d", f.prefix, i/f.changes, i%f.changes+1, f.size), at); err != nil {
 							return err
 						}
 					}
 				}
-				h, err := Open(tx, "web")
+				h, err := openChangeLog(tx, "web")
 				if err != nil {
 					return err
 				}
-				if err := h.Trim(tx); err != nil {
+				if err := h.trim(tx); err != nil {
 					return err
 				}
-				h, err = Open(tx, "web")
+				h, err = openChangeLog(tx, "web")
 				for _, e := range h.entries {
 					if _, seen := got[e.flag]; !seen && c.want[e.flag] != (span{}) {
-						got[e.flag] = span{e.number, h.Latest(e.flag)}
+						got[e.flag] = span{e.number, h.latestNumber(e.flag)}
 					}
 				}
 				return err
