@@ -117,7 +117,9 @@ func (p *plan) chooseStable() string {
 }
 
 func (p *plan) planRollout(ctx context.Context, stored *spec) (err error) {
-	if r := p.rollout; r != nil && r.MinRequests == 0 && !r.NoTraffic && !comparegate.Selected(r) {
+	r := p.rollout
+	needsNoRequests := r != nil && r.MinRequests == 0 && !r.NoTraffic
+	if needsNoRequests && !comparegate.Selected(r) {
 		p.warn("min_requests: 0 still requires one request in each step; for a service without requests, set no_traffic")
 	}
 	stable, latest := p.chooseStable(), p.base.traffic.latest
