@@ -196,6 +196,26 @@ func TestPageRemovedWithItsLinksIsTheOnlyException(t *testing.T) {
 	}
 }
 
+func TestUndeclaredUTF8IsComparedAndItsLinksAreFollowed(t *testing.T) {
+	saved := func(head string) site {
+		page := func(content string) http.HandlerFunc {
+			return respond("text/html", "<!doctype html><html><head>"+head+"</head><body>"+content+"</body></html>")
+		}
+		return shop(site{"/": page(paragraphs("rye", 5) + `<a href="/menü">Menü</a>`), "/menü": page(paragraphs("spelt", 5))})
+	}
+	late := "<!--" + strings.Repeat(" ", 2000) + "-->"
+	for _, stableHead := range []string{"", "<meta charset=utf-8>", late} {
+		tr := trialAt(1, false, saved(stableHead), saved(late))
+		expect(t, tr.run(t), pass, "^no difference on 4 pages")
+		if len(tr.result.Changed) > 0 {
+			t.Errorf("got %+v", tr.result.Changed)
+		}
+		canary := saved(late)
+		canary["/menü"] = status(500)
+		expect(t, trialAt(1, false, saved(stableHead), canary).run(t), breach, "500", "failure:GET /men%C3%BC")
+	}
+}
+
 func TestSavingASiteAgainChangesNothing(t *testing.T) {
 	for name, saved := range styles {
 		tr := trialAt(3, false, chain(3, styles["plain"], true), chain(3, saved, true))

@@ -51,6 +51,20 @@ func TestCharacterSets(t *testing.T) {
 	}
 }
 
+func TestUndeclaredUTF8DoesNotDependOnThePosition(t *testing.T) {
+	const content = `<a href="/café/パン?q=é">Café</a>`
+	want := []string{"link /caf%C3%A9/%E3%83%91%E3%83%B3?q=%C3%A9"}
+	for length := 980; length < 1050; length++ {
+		d := read(strings.Repeat(" ", length) + content)
+		if !slices.Equal(d.Lines, []string{"Café"}) || !slices.Equal(targets(d), want) {
+			t.Errorf("after %d bytes: got %q and %q", length, d.Lines, targets(d))
+		}
+	}
+	if d := read("<p>5 €"); !slices.Equal(d.Lines, []string{"5 €"}) {
+		t.Errorf("as the last character: got %q", d.Lines)
+	}
+}
+
 func TestReferences(t *testing.T) {
 	got := targets(read(`<link rel="shortcut icon" href=/i.ico><link rel=canonical href=/c><link rel=stylesheet href=s.css>
 		<img src=a.png srcset="b,1.png 2x,c.png, d.png 900w"><video src=v.mp4 poster=p.jpg></video><svg><use href="/s.svg#a"/><use href="#b"/></svg>

@@ -3,6 +3,7 @@ package markup
 import (
 	"bytes"
 	"io"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -10,6 +11,7 @@ import (
 	"golang.org/x/net/html/atom"
 	"golang.org/x/net/html/charset"
 	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/charmap"
 )
 
 const (
@@ -20,43 +22,20 @@ const (
 	endMark = "dodona-end"
 )
 
-// Charset returns the name of the encoding that a browser uses for a page. Without a declaration,
-// that is UTF-8 if the whole body is valid in it.
+// Charset returns the name of a page's encoding: the declared one, or else UTF-8 or Windows-1252.
 func Charset(body []byte, contentType string) string {
-	const prescanned = 1024
-	start := body[:min(len(body), prescanned)]
-	// The library looks for UTF-8 only at the start, and does not report whether it found a declaration.
-	if !bytes.HasPrefix(body, []byte("\ufeff")) && isUTF8(body) {
-		if namesOnlyUTF8(contentType) && namesOnlyUTF8(string(start)) { // which saves tokenizing the start
-			return "utf-8"
-		}
-		start = append([]byte("é"), start...)
+	e, name, _ := charset.DetermineEncoding(body, contentType)
+	if e != charmap.Windows1252 { // the library returns this very value only as its default
+		return name
 	}
-	_, name, certain := charset.DetermineEncoding(start, contentType)
-	if !certain && strings.HasPrefix(name, "utf-16") { // the declaration itself was readable as ASCII
+	// The library reads 1,024 bytes, and ASCII tells it nothing.
+	start := bytes.IndexFunc(body, func(r rune) bool { return r >= utf8.RuneSelf })
+	if start < 0 {
 		return "utf-8"
 	}
+	sample := slices.Concat(body[start:min(start+1024, len(body))], []byte(" ")) // it ignores the last character
+	_, name, _ = charset.DetermineEncoding(sample, "")
 	return name
-}
-
-// namesOnlyUTF8 reports whether a text has no declaration of another character set.
-func namesOnlyUTF8(text string) bool {
-	for _, rest := range strings.Split(strings.ToLower(text), "charset")[1:] {
-		if !strings.HasPrefix(strings.TrimLeft(rest, `="' `), "utf-8") {
-			return false
-		}
-	}
-	return true
-}
-
-// isUTF8 allows a size limit to have cut the last character.
-func isUTF8(body []byte) bool {
-	for range utf8.UTFMax - 1 {
-		if c, size := utf8.DecodeLastRune(body); c == utf8.RuneError && size == 1 {
-			body = body[:len(body)-1]
-		}
-	}
-	return utf8.Valid(body)
 }
 
 // decode returns a body in UTF-8, and the encoding of its queries unless that is UTF-8 too.
