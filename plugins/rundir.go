@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/dodona-project/dodona/internal/process/filelock"
 	"github.com/dodona-project/dodona/internal/process/socketdir"
 	"github.com/dodona-project/dodona/plugins/image"
 	"github.com/dodona-project/dodona/plugins/runner"
@@ -102,11 +103,7 @@ func lockParent(parent string) (unlock func()) {
 	if err != nil {
 		return func() {}
 	}
-	for deadline := time.Now().Add(2 * time.Second); time.Now().Before(deadline); <-time.After(5 * time.Millisecond) {
-		if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); !errors.Is(err, unix.EWOULDBLOCK) {
-			break
-		}
-	}
+	_ = filelock.PollFor(2*time.Second, f, 5*time.Millisecond)
 	return func() { _ = f.Close() }
 }
 
@@ -138,7 +135,7 @@ func lockFile(path string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+	if err := filelock.Try(f); err != nil {
 		_ = f.Close()
 		return nil, err
 	}

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/dodona-project/dodona/internal/process/filelock"
 )
 
 const (
@@ -25,18 +27,11 @@ func (d *Dir) hold(ctx context.Context) (release func(), err error) {
 	if err != nil {
 		return nil, fmt.Errorf("plugin directory %s: %w", d.path, unwrapped(err))
 	}
-	for {
-		err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
-		if err == nil || !errors.Is(err, unix.EWOULDBLOCK) && !errors.Is(err, unix.EINTR) {
-			return func() { _ = f.Close() }, nil
-		}
-		select {
-		case <-ctx.Done():
-			_ = f.Close()
-			return nil, fmt.Errorf("plugin directory %s is locked by another process: %w; try again", d.path, ctx.Err())
-		case <-time.After(holdPause):
-		}
+	if errors.Is(filelock.Poll(ctx, f, holdPause), filelock.ErrLocked) {
+		_ = f.Close()
+		return nil, fmt.Errorf("plugin directory %s is locked by another process: %w; try again", d.path, ctx.Err())
 	}
+	return func() { _ = f.Close() }, nil
 }
 
 // A stage is a folder in the directory where an Install prepares what it puts there,
@@ -88,7 +83,7 @@ func lockStage(path string) (*stage, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+	if err := filelock.Try(f); err != nil {
 		_ = f.Close()
 		return nil, err
 	}

@@ -13,9 +13,8 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/process/filelock"
 	"github.com/dodona-project/dodona/internal/text/atomicfile"
 )
 
@@ -94,18 +93,13 @@ func Lock(dir string, timeout time.Duration) (unlock func() error, err error) {
 		_ = f.Close()
 		return nil, err
 	}
-	for deadline := time.Now().Add(timeout); ; time.Sleep(20 * time.Millisecond) {
-		err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
-		if err == nil {
-			return f.Close, nil
-		}
-		if !errors.Is(err, unix.EWOULDBLOCK) && !errors.Is(err, unix.EINTR) {
-			_ = f.Close()
-			return nil, fmt.Errorf("store: lock %s: %w", path, err)
-		}
-		if time.Now().After(deadline) {
-			_ = f.Close()
-			return nil, refuse("%s is locked: another host is running on this data directory; stop it, or use another --data-dir", path)
-		}
+	err = filelock.PollFor(timeout, f, 20*time.Millisecond)
+	if err == nil {
+		return f.Close, nil
 	}
+	_ = f.Close()
+	if errors.Is(err, filelock.ErrLocked) {
+		return nil, refuse("%s is locked: another host is running on this data directory; stop it, or use another --data-dir", path)
+	}
+	return nil, fmt.Errorf("store: lock %s: %w", path, err)
 }

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/process/filelock"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -40,7 +41,7 @@ type Unsent struct {
 
 // Unsent returns the reports of the callers with the given key, or nil if this system cannot lock files.
 func (d *Dir) Unsent(key string) *Unsent {
-	if !canLock {
+	if !filelock.Supported {
 		return nil
 	}
 	// The name contains a dot, so it cannot be that of a service.
@@ -66,7 +67,7 @@ func (u *Unsent) Own(marker *donav1.StatsBatch) error {
 		return err
 	}
 	_, err = f.Write(content)
-	if err = errors.Join(err, tryLock(f)); err == nil {
+	if err = errors.Join(err, filelock.Try(f)); err == nil {
 		err = u.root.Rename("."+name, name)
 	}
 	if err != nil {
@@ -208,7 +209,7 @@ func visitAbandoned(root *os.Root, id string, yield func(*Left) bool) bool {
 		return true
 	}
 	defer f.Close()
-	if tryLock(f) != nil {
+	if filelock.Try(f) != nil {
 		return true
 	}
 	left := &Left{ID: id, root: root}

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/site/container"
+	"github.com/dodona-project/dodona/internal/process/filelock"
 )
 
 // openLocked opens a file or directory with an exclusive lock, or returns errLocked.
@@ -17,12 +18,12 @@ func openLocked(name string, flags int) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+	err = filelock.Try(file)
 	if err == nil {
 		return file, nil
 	}
 	file.Close()
-	if errors.Is(err, unix.EWOULDBLOCK) {
+	if errors.Is(err, filelock.ErrLocked) {
 		return nil, errLocked
 	}
 	return nil, err
@@ -34,7 +35,7 @@ func openShared(name string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := unix.Flock(int(dir.Fd()), unix.LOCK_SH); err != nil {
+	if err := filelock.WaitShared(dir); err != nil {
 		return nil, errors.Join(err, dir.Close())
 	}
 	return dir, nil
