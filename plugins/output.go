@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/hashicorp/go-hclog"
+	"golang.org/x/time/rate"
 
 	"github.com/dodona-project/dodona/plugins/internal/lastoutput"
 	"github.com/dodona-project/dodona/plugins/runner"
@@ -42,14 +43,13 @@ type output struct {
 
 	mu     sync.Mutex
 	last   []kept
-	tokens float64
-	filled time.Time
+	limit  *rate.Limiter
 	missed int
 	errors lastoutput.Tracker // of stderr; a stack trace can be longer than what is kept
 }
 
 func newOutput(logger hclog.Logger, secrets map[string]string, dropped func(int)) *output {
-	return &output{logger: logger, mask: newMask(secrets), dropped: dropped, tokens: linesBurst, filled: time.Now()}
+	return &output{logger: logger, mask: newMask(secrets), dropped: dropped, limit: rate.NewLimiter(linesPerSecond, linesBurst)}
 }
 
 // kept is one of the last lines.
@@ -110,13 +110,10 @@ func (o *output) keep(k kept) {
 // admit says whether one more line may be logged, and how many were not since
 // the last that was; the caller holds mu.
 func (o *output) admit(now time.Time) (missed int, ok bool) {
-	o.tokens = min(linesBurst, o.tokens+now.Sub(o.filled).Seconds()*linesPerSecond)
-	o.filled = now
-	if o.tokens < 1 {
+	if !o.limit.AllowN(now, 1) {
 		o.missed++
 		return 0, false
 	}
-	o.tokens--
 	missed, o.missed = o.missed, 0
 	return missed, true
 }
