@@ -1,12 +1,13 @@
 package plugins
 
 import (
-	"container/list"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
+	"github.com/hashicorp/golang-lru/v2/simplelru"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -27,9 +28,8 @@ type Instance struct {
 // instances remembers which instances a process was told of. The zero of a new
 // process is empty: it is told before an instance's first use.
 type instances struct {
-	mu     sync.Mutex
-	known  map[string]*list.Element // of *told
-	recent *list.List
+	mu    sync.Mutex
+	known *simplelru.LRU[string, *told]
 }
 
 // told is one instance; mu is held while the plugin is told, so that calls of
@@ -41,22 +41,17 @@ type told struct {
 }
 
 func newInstances() *instances {
-	return &instances{known: make(map[string]*list.Element), recent: list.New()}
+	known, _ := simplelru.NewLRU[string, *told](maxInstances, nil) // fails only for a size below 1
+	return &instances{known: known}
 }
 
 func (i *instances) get(in Instance) *told {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if e, ok := i.known[in.ID]; ok {
-		i.recent.MoveToFront(e)
-		return e.Value.(*told)
-	}
-	t := &told{Instance: in}
-	i.known[in.ID] = i.recent.PushFront(t)
-	for len(i.known) > maxInstances {
-		last := i.recent.Back()
-		i.recent.Remove(last)
-		delete(i.known, last.Value.(*told).ID)
+	t, ok := i.known.Get(in.ID)
+	if !ok {
+		t = &told{Instance: in}
+		i.known.Add(in.ID, t)
 	}
 	return t
 }
@@ -65,9 +60,9 @@ func (i *instances) get(in Instance) *told {
 func (i *instances) all() []Instance {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	list := make([]Instance, 0, len(i.known))
-	for e := i.recent.Front(); e != nil; e = e.Next() {
-		list = append(list, e.Value.(*told).Instance)
+	list := make([]Instance, 0, i.known.Len())
+	for _, t := range slices.Backward(i.known.Values()) {
+		list = append(list, t.Instance)
 	}
 	return list
 }
@@ -75,7 +70,7 @@ func (i *instances) all() []Instance {
 func (i *instances) len() int {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	return len(i.known)
+	return i.known.Len()
 }
 
 // ready makes sure that the process knows the instance. again forgets that it
@@ -145,10 +140,5 @@ func (g *generation) reconfigure(parent context.Context) error {
 func (g *generation) anyTold() bool {
 	g.instances.mu.Lock()
 	defer g.instances.mu.Unlock()
-	for _, e := range g.instances.known {
-		if e.Value.(*told).done {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(g.instances.known.Values(), func(t *told) bool { return t.done })
 }

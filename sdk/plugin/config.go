@@ -2,13 +2,13 @@ package plugin
 
 import (
 	"bytes"
-	"container/list"
 	"context"
 	"encoding/json"
 	"fmt"
 	"reflect"
 	"sync"
 
+	"github.com/hashicorp/golang-lru/v2/simplelru"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/internal/protocol/schema"
@@ -29,13 +29,10 @@ type configurer struct {
 	schema *schema.Schema
 
 	mu        sync.Mutex
-	instances map[string]*list.Element // of *instance
-	recent    *list.List               // front = used last
-	most      int                      // instances kept
+	instances *simplelru.LRU[string, instance]
 }
 
 type instance struct {
-	id     string
 	digest string // canonical JSON of the configuration
 	config any    // T or *T
 }
@@ -46,7 +43,8 @@ var (
 )
 
 func newConfigurer(impl any) (*configurer, error) {
-	c := &configurer{instances: make(map[string]*list.Element), recent: list.New(), most: maxInstances}
+	c := &configurer{}
+	c.instances, _ = simplelru.NewLRU[string, instance](maxInstances, nil) // fails only for a size below 1
 	if m := reflect.ValueOf(impl).MethodByName("Configure"); m.IsValid() {
 		t := m.Type()
 		if t.NumIn() != 2 || t.In(0) != contextType || t.NumOut() != 1 || t.Out(0) != errorType {
@@ -93,7 +91,7 @@ func (c *configurer) configure(ctx context.Context, id string, config *structpb.
 	if err != nil || len(bad) > 0 || checkOnly {
 		return bad, err
 	}
-	c.keep(&instance{id: id, digest: string(text), config: value})
+	c.keep(id, instance{digest: string(text), config: value})
 	return nil, nil
 }
 
@@ -123,24 +121,14 @@ func (c *configurer) decode(ctx context.Context, text []byte) (any, []schema.Vio
 func (c *configurer) holds(id, digest string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e, ok := c.instances[id]
-	return ok && e.Value.(*instance).digest == digest
+	i, ok := c.instances.Peek(id)
+	return ok && i.digest == digest
 }
 
-func (c *configurer) keep(i *instance) {
+func (c *configurer) keep(id string, i instance) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if e, ok := c.instances[i.id]; ok {
-		e.Value = i
-		c.recent.MoveToFront(e)
-		return
-	}
-	c.instances[i.id] = c.recent.PushFront(i)
-	for len(c.instances) > c.most {
-		last := c.recent.Back()
-		c.recent.Remove(last)
-		delete(c.instances, last.Value.(*instance).id)
-	}
+	c.instances.Add(id, i)
 }
 
 // lookup returns the configuration of an instance, and false when the plugin
@@ -148,10 +136,9 @@ func (c *configurer) keep(i *instance) {
 func (c *configurer) lookup(id string) (any, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e, ok := c.instances[id]
+	i, ok := c.instances.Get(id)
 	if !ok {
 		return nil, !c.method.IsValid()
 	}
-	c.recent.MoveToFront(e)
-	return e.Value.(*instance).config, true
+	return i.config, true
 }

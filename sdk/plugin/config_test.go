@@ -40,7 +40,7 @@ func TestInstancesAreKeptAndForgotten(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.most = 3
+	c.instances.Resize(3)
 	tell := func(id string, n float64) {
 		t.Helper()
 		s, err := structpb.NewStruct(map[string]any{"n": n})

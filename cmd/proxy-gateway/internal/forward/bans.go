@@ -163,9 +163,6 @@ func (b *clientBans) replaced(key sessionKey, announced, actual string) {
 	key.session = announced
 	b.replacements.mu.Lock()
 	defer b.replacements.mu.Unlock()
-	if old := b.replacements.find(key, nil); old != nil {
-		b.replacements.remove(old)
-	}
 	b.replacements.add(key, actual, replacementTTL)
 }
 
@@ -223,7 +220,7 @@ func (c *client) reportBan() *refusal {
 	}
 	c.withBinding(routing, func(b *binding, _ bool) {
 		if b != nil && slices.Contains(ids, b.proxyID) {
-			c.s.sticky.remove(b)
+			c.unbind(routing)
 		}
 	})
 	c.proxyID = ids[len(ids)-1]

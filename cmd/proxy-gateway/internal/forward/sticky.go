@@ -1,11 +1,12 @@
 package forward
 
 import (
-	"container/list"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/hashicorp/golang-lru/v2/simplelru"
 
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/outlier"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -25,19 +26,17 @@ const moveAfter = 2
 // concurrent first requests share a proxy. Callers of its methods hold mu.
 type sticky struct {
 	mu      sync.Mutex
-	entries map[sessionKey]*list.Element
-	recent  list.List // of *binding, most recently used first
+	entries *simplelru.LRU[sessionKey, *binding] // nil until the first binding
 }
 
 // sessionKey identifies a client by name or else address, and one of its sessions.
 type sessionKey struct{ routing, client, session string }
 
 type binding struct {
-	key         sessionKey
 	proxyID     string
 	how         *controlplanev1.Stickiness // when it was last used
 	since, used time.Time
-	uses        int          // requests that connected through the proxy; 0 = provisional
+	uses        int32        // requests that connected through the proxy; 0 = provisional
 	failures    atomic.Int32 // towards moveAfter; a success resets it without the lock
 }
 
@@ -51,8 +50,10 @@ func (s *Server) SessionCounts() map[string]uint32 {
 	counts, now := map[string]uint32{}, time.Now()
 	s.sticky.mu.Lock()
 	defer s.sticky.mu.Unlock()
-	for e := s.sticky.recent.Front(); e != nil; e = e.Next() {
-		b := e.Value.(*binding)
+	if s.sticky.entries == nil {
+		return counts
+	}
+	for _, b := range slices.Backward(s.sticky.entries.Values()) { // most recently used first
 		if now.Sub(b.used) > activeFor {
 			break
 		}
@@ -65,38 +66,36 @@ func (s *Server) SessionCounts() map[string]uint32 {
 
 // find returns a binding that has not expired, or nil.
 func (s *sticky) find(key sessionKey, how *controlplanev1.Stickiness) *binding {
-	e := s.entries[key]
-	if e == nil {
+	if s.entries == nil {
 		return nil
 	}
-	b, now := e.Value.(*binding), time.Now()
+	b, ok := s.entries.Get(key)
+	if !ok {
+		return nil
+	}
+	now := time.Now()
 	b.how = how
 	if b.expired(now) {
-		s.remove(b)
+		s.entries.Remove(key)
 		return nil
 	}
 	b.used = now
-	s.recent.MoveToFront(e)
 	return b
 }
 
+// add replaces any binding that the key has.
 func (s *sticky) add(key sessionKey, proxyID string, how *controlplanev1.Stickiness) *binding {
 	if s.entries == nil {
-		s.entries = map[sessionKey]*list.Element{}
-	}
-	if len(s.entries) == maxSticky {
-		s.remove(s.recent.Back().Value.(*binding))
+		s.entries, _ = simplelru.NewLRU[sessionKey, *binding](maxSticky, nil) // fails only for a size below 1
 	}
 	now := time.Now()
-	b := &binding{key: key, proxyID: proxyID, how: how, since: now, used: now}
-	s.entries[key] = s.recent.PushFront(b)
+	b := &binding{proxyID: proxyID, how: how, since: now, used: now}
+	s.entries.Add(key, b)
 	return b
 }
 
-func (s *sticky) remove(b *binding) {
-	s.recent.Remove(s.entries[b.key])
-	delete(s.entries, b.key)
-}
+// unbind removes the binding that withBinding has found.
+func (c *client) unbind(routing *worker.Routing) { c.s.sticky.entries.Remove(c.sessionKey(routing)) }
 
 func (c *client) sessionKey(routing *worker.Routing) sessionKey {
 	if c.name != "" {
@@ -153,7 +152,7 @@ func (c *client) chooseSticky(routing *worker.Routing, b *binding, strict bool) 
 		case !gone:
 			return c.rotate(routing) // for this request only
 		}
-		c.s.sticky.remove(b)
+		c.unbind(routing)
 		if strict && b.uses > 0 {
 			return nil, stickyLost
 		}
@@ -170,8 +169,7 @@ func (c *client) rebind(routing *worker.Routing, b *binding) Lease {
 	lease, _ := c.rotate(routing)
 	c.tried = c.tried[:len(c.tried)-1]
 	if lease != nil {
-		c.s.sticky.remove(b)
-		c.s.sticky.add(b.key, lease.ProxyID(), routing.Stickiness)
+		c.s.sticky.add(c.sessionKey(routing), lease.ProxyID(), routing.Stickiness)
 	}
 	return lease
 }
@@ -226,7 +224,7 @@ func (c *client) undoBinding(w *way, proxyFault bool) {
 			w.binding = nil
 		}
 		if b.uses == 0 || proxyFault && !strict {
-			c.s.sticky.remove(b)
+			c.unbind(c.routing)
 		}
 	})
 }
