@@ -5,8 +5,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
+	"github.com/charmbracelet/x/ansi"
 	"google.golang.org/protobuf/proto"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -194,4 +194,4 @@ func (s Style) wrap(indent, text string) (lines []string) {
 
 func (s Style) fits(line string) bool { return s.Width == 0 || length(line) <= s.proseWidth() }
 
-func length(text string) int { return utf8.RuneCountInString(text) }
+func length(text string) int { return ansi.StringWidth(text) }

@@ -2,11 +2,12 @@ package render
 
 import (
 	"strings"
-	"unicode/utf8"
+
+	"github.com/charmbracelet/x/ansi"
 )
 
 // table lays out rows in columns; the first row is the heading. Cells are plain
-// text: colour comes afterwards, as it would count as width.
+// text: colour comes afterwards.
 type table struct {
 	rows   [][]string
 	right  map[int]bool              // columns of numbers
@@ -23,7 +24,7 @@ func (t *table) lines(s Style) []string {
 			if i == len(widths) {
 				widths = append(widths, 0)
 			}
-			widths[i] = max(widths[i], utf8.RuneCountInString(cell))
+			widths[i] = max(widths[i], ansi.StringWidth(cell))
 		}
 	}
 	out := make([]string, 0, len(t.rows))
@@ -34,7 +35,7 @@ func (t *table) lines(s Style) []string {
 			if i > 0 {
 				b.WriteString("  ")
 			}
-			pad := strings.Repeat(" ", widths[i]-utf8.RuneCountInString(cell))
+			pad := strings.Repeat(" ", widths[i]-ansi.StringWidth(cell))
 			if t.right[i] {
 				b.WriteString(pad)
 			}

@@ -2,61 +2,24 @@ package terminal
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
-	"unicode"
+	"strings"
 
-	textwidth "golang.org/x/text/width"
+	"github.com/charmbracelet/x/ansi"
 )
-
-var colorSequence = regexp.MustCompile(`\x1b\[[\d;]*m`)
 
 // Rows returns how many rows a line covers on a terminal that wraps it. columns <= 0 wraps nothing.
 func Rows(line string, columns int) int {
-	rows, used := 1, 0
-	for _, r := range colorSequence.ReplaceAllString(line, "") {
-		cells := cellsOf(r)
-		if columns > 0 && used+cells > columns {
-			rows, used = rows+1, 0
-		}
-		used += cells
-	}
-	return rows
+	return 1 + strings.Count(ansi.Hardwrap(line, columns, true), "\n")
 }
 
-func cellsOf(r rune) int {
-	switch kind := textwidth.LookupRune(r).Kind(); {
-	case unicode.In(r, unicode.Mn, unicode.Me): // combining marks
-		return 0
-	case kind == textwidth.EastAsianWide || kind == textwidth.EastAsianFullwidth:
-		return 2
-	}
-	return 1
-}
-
-// Cut shortens a line to n visible columns. Escape sequences take none, and one
-// that was cut off is closed, so that no colour runs on. n <= 0 cuts nothing.
+// Cut shortens a line to n columns. It keeps all escape sequences, so that a color still ends.
+// n <= 0 cuts nothing.
 func Cut(line string, n int) string {
 	if n <= 0 {
 		return line
 	}
-	seen, escape, colored := 0, false, false
-	for i, r := range line {
-		switch {
-		case r == '\x1b':
-			escape, colored = true, true
-		case escape:
-			escape = r < '@' || r == '['
-		case seen == n:
-			if colored {
-				return line[:i] + "\x1b[0m"
-			}
-			return line[:i]
-		default:
-			seen++
-		}
-	}
-	return line
+	return ansi.Truncate(line, n, "")
 }
 
 // countRows returns how many rows the lines cover.
@@ -86,7 +49,7 @@ func firstRows(lines []string, columns, rows int) []string {
 	if whole == len(lines) || rows <= 0 {
 		return first
 	}
-	for n := rows * columns; n > 0; n-- { // wide characters take two columns
+	for n := rows * columns; n > 0; n-- { // a wide character may leave the last column empty
 		if part := Cut(lines[whole], n); Rows(part, columns) <= rows {
 			return append(first, part)
 		}

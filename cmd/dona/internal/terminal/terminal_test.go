@@ -17,6 +17,8 @@ func TestCut(t *testing.T) {
 		{"abc", 3, "abc"},
 		{"abcd", 3, "abc"},
 		{"äöü", 2, "äö"},
+		{"日本語", 5, "日本"},
+		{"abe\u0301f", 3, "abe\u0301"},
 		{"\x1b[31mred\x1b[0m", 3, "\x1b[31mred\x1b[0m"},
 		{"\x1b[31mred and more\x1b[0m", 3, "\x1b[31mred\x1b[0m"},
 	} {

@@ -3,7 +3,8 @@ package comparecmd
 import (
 	"fmt"
 	"strings"
-	"unicode/utf8"
+
+	"github.com/charmbracelet/x/ansi"
 
 	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/report"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
@@ -102,7 +103,7 @@ func unstyled(text string) string { return text }
 func wrap(text string, width int) (rows []string) {
 	for word := range strings.SplitSeq(text, " ") {
 		last := len(rows) - 1
-		if last >= 0 && utf8.RuneCountInString(rows[last]+word) < width {
+		if last >= 0 && ansi.StringWidth(rows[last]+word) < width {
 			rows[last] += " " + word
 		} else {
 			rows = append(rows, word)
