@@ -2,7 +2,7 @@ package shape
 
 import (
 	"bytes"
-	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"io"
 	"math/bits"
@@ -40,10 +40,8 @@ func (o Outline) LostKeys(other Outline) (n int) {
 // Parse returns the shape of a JSON document, or nil if it is invalid. Unless it is complete, it may
 // be cut off anywhere.
 func Parse(document []byte, complete bool) (*Shape, Outline) {
-	if !isValid(document, complete) {
-		return nil, Outline{}
-	}
-	p := parser{Shape: OfKind(JSON), rest: document}
+	p := parser{Shape: OfKind(JSON), document: document}
+	p.decoder = jsontext.NewDecoder(bytes.NewBuffer(document), lenient...) // it reads a Buffer without copying
 	switch p.value(p.insert(field{}), position{inOutline: true}) {
 	case objectType:
 		p.outline.Kind = "a JSON object"
@@ -51,6 +49,9 @@ func Parse(document []byte, complete bool) (*Shape, Outline) {
 		p.outline.Kind = "a JSON list"
 	default:
 		p.outline.Kind = "a single JSON value"
+	}
+	if !p.isValid(complete) {
+		return nil, Outline{}
 	}
 	if p.outline.HasErrors {
 		p.withErrors = 1
@@ -61,20 +62,27 @@ func Parse(document []byte, complete bool) (*Shape, Outline) {
 	return p.Shape, p.outline
 }
 
-func isValid(document []byte, complete bool) bool {
-	if complete {
-		return json.Valid(document)
-	}
-	err := json.NewDecoder(bytes.NewReader(document)).Decode(new(json.RawMessage))
-	return err == nil || errors.Is(err, io.ErrUnexpectedEOF)
-}
+// lenient accepts the same documents as encoding/json.
+var lenient = []jsontext.Options{jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true)}
 
-// A parser reads the start of a valid document. Unlike a json.Decoder, it copies no value.
+var errKeyNotString = errors.New("an object's key is not a string")
+
+// A parser reads a document up to its first error, which may be that it is cut off.
 type parser struct {
 	*Shape
-	outline Outline
-	rest    []byte
-	filled  []int // the fields with a value in the objects that are open
+	outline  Outline
+	document []byte
+	decoder  *jsontext.Decoder
+	err      error
+	filled   []int // the fields with a value in the objects that are open
+}
+
+// isValid is called after the top-level value.
+func (p *parser) isValid(complete bool) bool {
+	if !complete {
+		return p.err == nil || errors.Is(p.err, io.ErrUnexpectedEOF)
+	}
+	return p.err == nil && len(bytes.TrimLeft(p.document[p.decoder.InputOffset():], whitespace)) == 0
 }
 
 type position struct {
@@ -82,20 +90,49 @@ type position struct {
 	inOutline bool
 }
 
-// peek skips separators, and returns the next byte, or 0 at the end.
-func (p *parser) peek() byte {
-	for i, c := range p.rest {
-		if c > ' ' && c != ',' && c != ':' {
-			p.rest = p.rest[i:]
-			return c
-		}
+// peek returns the kind of the next token, or 0 after an error. The token itself may be cut off.
+func (p *parser) peek() jsontext.Kind {
+	if p.err != nil {
+		return 0
 	}
-	p.rest = nil
-	return 0
+	kind := p.decoder.PeekKind()
+	if kind == 0 {
+		p.next() // for its error
+	}
+	return kind
 }
 
-func typeOf(first byte) jsonType {
-	switch first {
+// next passes over a token, and reports whether there was a valid one.
+func (p *parser) next() bool {
+	if p.err == nil {
+		_, p.err = p.decoder.ReadToken()
+	}
+	return p.err == nil
+}
+
+// skip passes over a value of any depth.
+func (p *parser) skip() {
+	if p.err == nil {
+		_, p.err = p.decoder.ReadValue()
+	}
+}
+
+// key reads a key and decodes it, because encoders differ in what they escape.
+func (p *parser) key() []byte {
+	var quoted []byte
+	if quoted, p.err = p.decoder.ReadValue(); p.err != nil {
+		return nil
+	}
+	if bytes.IndexByte(quoted, '\\') >= 0 {
+		key, _ := jsontext.AppendUnquote(nil, quoted) // it reports invalid UTF-8, but also replaces it
+		return key
+	}
+	end := int(p.decoder.InputOffset()) // quoted is valid only until the decoder's next call
+	return p.document[end-len(quoted)+1 : end-1]
+}
+
+func typeOf(kind jsontext.Kind) jsonType {
+	switch kind {
 	case 0:
 		return 0
 	case '{':
@@ -131,65 +168,13 @@ func (p *parser) value(at int, pos position) jsonType {
 	return t
 }
 
-// skip passes over a value of any depth.
-func (p *parser) skip() {
-	for depth := 0; ; {
-		switch p.peek() {
-		case 0:
-			return
-		case '"':
-			p.text()
-		case '{', '[':
-			depth++
-			p.rest = p.rest[1:]
-		case '}', ']':
-			depth--
-			p.rest = p.rest[1:]
-		default:
-			for len(p.rest) > 0 && !endsLiteral(p.rest[0]) {
-				p.rest = p.rest[1:]
-			}
-		}
-		if depth <= 0 {
-			return
-		}
-	}
-}
-
-func endsLiteral(c byte) bool { return c == ',' || c == '}' || c == ']' }
-
-// text reads a string, and returns it with its escapes.
-func (p *parser) text() []byte {
-	rest := p.rest
-	for i := 1; i < len(rest); i++ {
-		switch rest[i] {
-		case '\\':
-			i++
-		case '"':
-			p.rest = rest[i+1:]
-			return rest[1:i]
-		}
-	}
-	p.rest = nil
-	return nil
-}
-
-// closes reads the end of an object or list, unless the document is cut off before it.
-func (p *parser) closes() bool {
-	if p.peek() == 0 {
-		return false
-	}
-	p.rest = p.rest[1:]
-	return true
-}
-
 func (p *parser) atItem() bool {
 	next := p.peek()
 	return next != ']' && next != 0
 }
 
 func (p *parser) list(at int, pos position) {
-	p.rest = p.rest[1:]
+	p.next()
 	item := unrecorded
 	if p.atItem() {
 		item = p.child(at, []byte(itemKey))
@@ -205,23 +190,27 @@ func (p *parser) list(at int, pos position) {
 	if hasValue {
 		p.fields[item].values++
 	}
-	if (p.closes() || hasValue) && at != unrecorded {
+	if (p.next() || hasValue) && at != unrecorded {
 		p.fields[at].lists++
 	}
 }
 
 func (p *parser) object(at int, pos position) {
-	p.rest = p.rest[1:]
+	p.next()
 	inner := position{depth: pos.depth + 1, inOutline: pos.inOutline && pos.depth < outlineDepth}
 	first := len(p.filled)
 	var types jsonType
 	for p.peek() == '"' {
-		key := unescape(p.text())
+		key := p.key()
 		if p.peek() == 0 {
 			break
 		}
 		if pos.depth == 0 {
 			p.noteTopLevel(key)
+		}
+		if string(key) == "errors" && pos.depth == 0 && p.peek() == '[' {
+			p.errorList()
+			continue
 		}
 		if string(key) == "errors" || string(key) == "warnings" { // these are better empty
 			p.skip()
@@ -243,29 +232,20 @@ func (p *parser) object(at int, pos position) {
 			p.fill(first, own)
 		}
 	}
+	if next := p.peek(); next != '}' && next != 0 { // to the decoder, `{tr` is only cut off
+		p.err = errKeyNotString
+	}
 	children := p.filled[first:]
 	p.filled = p.filled[:first]
 	if at != unrecorded && p.looksLikeMap(at, children, types) {
 		p.fields[at].isMap = true
 	}
-	if p.closes() && at != unrecorded {
+	if p.next() && at != unrecorded {
 		p.fields[at].objects++
 		for _, child := range children {
 			p.fields[child].values++
 		}
 	}
-}
-
-// unescape decodes a key, because encoders differ in what they escape.
-func unescape(key []byte) []byte {
-	if bytes.IndexByte(key, '\\') < 0 {
-		return key
-	}
-	var decoded string
-	if err := json.Unmarshal([]byte(`"`+string(key)+`"`), &decoded); err != nil {
-		return key
-	}
-	return []byte(decoded)
 }
 
 // fill notes that a field has a value in the open object, whose fields start at first.
@@ -280,13 +260,19 @@ func (p *parser) noteTopLevel(key []byte) {
 	if len(p.outline.keys) < maxFields {
 		p.outline.keys = append(p.outline.keys, hashKey(0, key))
 	}
-	switch t := typeOf(p.peek()); {
-	case string(key) == "data":
-		p.outline.HasData = t != nullType
-	case string(key) == "errors" && t == listType:
-		items := parser{rest: p.rest[1:]}
-		p.outline.HasErrors = items.atItem()
+	if string(key) == "data" {
+		p.outline.HasData = p.peek() != 'n'
 	}
+}
+
+// errorList reads the top-level list "errors".
+func (p *parser) errorList() {
+	p.next()
+	p.outline.HasErrors = p.atItem()
+	for p.atItem() {
+		p.skip()
+	}
+	p.next()
 }
 
 // looksLikeMap reports whether an object's keys may be data, such as the names of users: its values
