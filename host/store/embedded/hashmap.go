@@ -7,6 +7,9 @@ import (
 
 // hashMap is an unordered map with the copy-on-write behaviour of [tree]. It is a hash
 // trie: a lookup among a million keys visits seven nodes and compares one key.
+//
+// A B-tree needs half again as much CPU for bulk reads and writes in a large store, because it compares
+// keys and copies larger nodes. tidwall/btree also hides its nodes, which diff needs.
 type hashMap[V any] struct{ root *hashNode[V] }
 
 const (

@@ -20,6 +20,9 @@ const (
 // A body of known length that arrives promptly is collected and compressed in one step, which is
 // cheapest and gives it a Content-Length. Any other is compressed as it arrives. That always uses
 // gzip, because a zstd stream would occupy an encoder for as long as its client takes.
+//
+// gzhttp is about as fast, but every open response keeps an encoder, so slow clients take several
+// times the memory. It also picks the encoding before it knows whether the body is a stream.
 type compressor struct {
 	response *response
 	accepted codings
