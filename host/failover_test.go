@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/testwait"
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
+	"github.com/dodona-project/dodona/internal/ingress"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -88,10 +89,10 @@ func TestAdoptedStoreIsWithheldUntilReleased(t *testing.T) {
 		check(t, err)
 	}
 	setRule("/old")
-	ingress, err := client.Ingress(dona.IngressConfig{})
+	edge, err := client.Ingress(dona.IngressConfig{})
 	check(t, err)
 	prefixes := func() (all string) {
-		for _, rule := range ingress.Table().Rules() {
+		for _, rule := range (*ingress.Ingress)(edge).Table().Rules() {
 			all += rule.PathPrefix
 		}
 		return all

@@ -48,10 +48,9 @@ func (s *Service) useStale() {
 // routeBy makes a state of a snapshot current, with a guard if it has a canary.
 func (s *Service) routeBy(config *donav1.ConfigSnapshot, normal *state) {
 	normal.silent, normal.monitoring = silentIDs(config), monitoringOf(config.Weights)
-	s.ingress.Store(newIngressSettings(config, normal.program))
+	s.settings.Store(newSettings(config, normal.program))
 	s.calls.Restricted.Store(len(config.GetResidency().GetAllowedRegions()) > 0)
-	s.followWatch(config.RouteWatch)
-	s.followInspect(config)
+	s.extensions.notify()
 	s.calls.Routes.Update(config.Weights)
 	var guard *canaryGuard
 	if at := slices.IndexFunc(config.Weights, (*donav1.VariantWeight).GetUnderAnalysis); at >= 0 {

@@ -19,7 +19,6 @@ import (
 	"github.com/dodona-project/dodona/internal/client/link"
 	"github.com/dodona-project/dodona/internal/client/mtls"
 	"github.com/dodona-project/dodona/internal/client/report"
-	"github.com/dodona-project/dodona/internal/ingress/sticky"
 	"github.com/dodona-project/dodona/internal/protocol"
 	"github.com/dodona-project/dodona/internal/spec/name"
 )
@@ -129,7 +128,6 @@ func (c *Client) Service(serviceName string) *Service {
 		return s
 	}
 	s = &Service{client: c, name: serviceName, ready: make(chan struct{}), save: make(chan struct{}, 1)}
-	s.signer = sticky.NewSigner(serviceName)
 	s.changed.Store(&watchStatus{})
 	s.calls.Service, s.calls.Grace, s.calls.Publish = serviceName, c.opts.StreamGrace, c.reporter.Open
 	s.calls.Unroutable = c.reporter.Unroutable
@@ -222,4 +220,19 @@ func (c *Client) releaseHosts() (first error) {
 		}
 	}
 	return first
+}
+
+// Reporter returns the queue of what the client reports to the hosts.
+func (c *Client) Reporter() *report.Reporter { return c.reporter }
+
+// Go runs f in a goroutine, with a context that Close cancels before it waits for f.
+// It returns [ErrClosed] if the client is closed.
+func (c *Client) Go(f func(context.Context)) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed {
+		return ErrClosed
+	}
+	c.work.Go(func() { f(c.ctx) })
+	return nil
 }

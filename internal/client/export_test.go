@@ -7,7 +7,7 @@ import "time"
 func SameConnection(a, b *Client) bool { return a.hosts[0].conn == b.hosts[0].conn }
 
 // CookieKey returns the key that signs sticky cookies, or "".
-func CookieKey(s *Service) string { return string(s.signer.Key()) }
+func CookieKey(s *Service) string { return string(s.CookieKey()) }
 
 // UpstreamTimeout returns the timeout that the service's snapshot sets.
-func UpstreamTimeout(s *Service) time.Duration { return s.ingress.Load().timeout }
+func UpstreamTimeout(s *Service) time.Duration { return s.Settings().Timeout }

@@ -97,3 +97,9 @@ func (o *Options) normalize() error {
 	}
 	return nil
 }
+
+// ForwardsUnit reports whether calls carry their unit to the service that they call.
+func (c *Client) ForwardsUnit() bool { return c.opts.ForwardsUnit }
+
+// Options returns the client's options, which must not be modified.
+func (c *Client) Options() *Options { return c.opts }

@@ -32,11 +32,11 @@ type Call struct {
 	load     *plan.Load
 	ended    func(decide.Outcome, bool) // of the observer, or nil
 	index    int32
-	assigned assignment // it makes Pick a multiple of 16 bytes, which is copied without overlapping moves that stall
+	Assigned Assignment // it makes Pick a multiple of 16 bytes, which is copied without overlapping moves that stall
 }
 
 // Done implements dona.Pick.Done, which documents it.
-func (p *Call) Done(o decide.Outcome) { p.done(o, "", p.sample("")) }
+func (p *Call) Done(o decide.Outcome) { p.done(o, "", p.Sample("")) }
 
 func (p *Call) done(o decide.Outcome, route string, sample report.Sample) {
 	if p.load == nil {
@@ -66,7 +66,7 @@ func (p *Call) done(o decide.Outcome, route string, sample report.Sample) {
 
 // Abandon implements dona.Pick.Abandon, which documents it.
 func (p *Call) Abandon(waited time.Duration) {
-	p.reportUncounted(inflight.Result{Class: inflight.Abandoned, Latency: waited}, false, p.sample(""))
+	p.ReportUncounted(inflight.Result{Class: inflight.Abandoned, Latency: waited}, false, p.Sample(""))
 	p.abandon(waited)
 }
 
@@ -80,36 +80,36 @@ func (p *Call) abandon(waited time.Duration) {
 	}
 }
 
-// reportUncounted sends the sample of a call that has no outcome in the statistics, unless the
+// ReportUncounted sends the sample of a call that has no outcome in the statistics, unless the
 // pick has ended. It reports whether the hosts count that sample as the call.
-func (p *Call) reportUncounted(r inflight.Result, success bool, sample report.Sample) (isCall bool) {
+func (p *Call) ReportUncounted(r inflight.Result, success bool, sample report.Sample) (isCall bool) {
 	if p.load == nil || !sample.Selected || r.Class == inflight.Unreported {
 		return false
 	}
 	if r.Class == inflight.Abandoned {
 		r.Code = classify.Abandoned
 	}
-	if s := p.service; s.ingress.Load().watch != nil { // otherwise the hosts evaluate no samples
+	if s := p.service; s.Settings().Watch != nil { // otherwise the hosts evaluate no samples
 		sample.Uncounted = true
 		isCall = s.client.reporter.Sampled(p.program, p.index, report.Outcome{Success: success, Latency: r.Latency, Code: r.Code}, sample)
 	}
 	return isCall && r.Class != inflight.Abandoned
 }
 
-// discard ends a pick whose request was sent, but whose outcome says nothing about its variant. It
+// Discard ends a pick whose request was sent, but whose outcome says nothing about its variant. It
 // still counts for residency.
-func (p *Call) discard() {
+func (p *Call) Discard() {
 	if p.load != nil && p.service.calls.Audited() {
 		p.service.client.reporter.Uncounted(p.program, p.index)
 	}
 	p.Cancel()
 }
 
-// report ends the pick of a tracked call.
-func (p *Call) report(r inflight.Result, sample report.Sample) {
+// ReportSample is Report with a sample that the caller has made.
+func (p *Call) ReportSample(r inflight.Result, sample report.Sample) {
 	switch r.Class {
 	case inflight.Unreported:
-		p.discard()
+		p.Discard()
 	case inflight.Abandoned:
 		p.abandon(r.Latency)
 	default:
@@ -119,11 +119,11 @@ func (p *Call) report(r inflight.Result, sample report.Sample) {
 
 // Report ends the pick of a call that an [inflight.Set] tracks.
 func (p *Call) Report(r inflight.Result) {
-	sample := p.sample(r.Route)
+	sample := p.Sample(r.Route)
 	if r.Class == inflight.Abandoned {
-		p.reportUncounted(r, false, sample)
+		p.ReportUncounted(r, false, sample)
 	}
-	p.report(r, sample)
+	p.ReportSample(r, sample)
 }
 
 // Cancel ends a pick whose request was never sent. No outcome is reported.
@@ -136,3 +136,12 @@ func (p *Call) Cancel() {
 		}
 	}
 }
+
+// Version returns that of the snapshot by which the endpoint was picked.
+func (p *Call) Version() uint64 { return p.program.Version() }
+
+// UnderAnalysis reports whether the endpoint belongs to a canary.
+func (p *Call) UnderAnalysis() bool { return p.program.UnderAnalysis(p.index) }
+
+// Unreachable records that no connection to the endpoint could be made. The pick may have ended.
+func (p *Call) Unreachable(refused bool) { p.program.Unreachable(p.index, refused) }

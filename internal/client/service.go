@@ -8,9 +8,6 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/client/inflight"
-	"github.com/dodona-project/dodona/internal/client/inspect"
-	"github.com/dodona-project/dodona/internal/ingress/routetest"
-	"github.com/dodona-project/dodona/internal/ingress/sticky"
 	"github.com/dodona-project/dodona/internal/routing/mirror"
 	"github.com/dodona-project/dodona/internal/routing/plan"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
@@ -22,24 +19,19 @@ type Service struct {
 	name    string
 	refused error // the name is wrong, or the client was closed
 
-	signer *sticky.Signer // of sticky cookies
-
 	current         atomic.Pointer[state]
 	denial          atomic.Pointer[error]       // nil unless a host has denied this caller
 	guard           atomic.Pointer[canaryGuard] // nil unless there is a canary
 	attributeErrors atomic.Uint64
 	changed         atomic.Pointer[watchStatus]
-	ingress         atomic.Pointer[ingressSettings] // set before current
+	settings        atomic.Pointer[Settings] // set before current
+	cookieKey       atomic.Pointer[[]byte]
+	extensions      extensions
 
 	calls     inflight.Set
 	targets   pickTargets
 	outliers  outliers
-	sampler   sampler
-	pages     recentPages
-	rehearsal rehearsalState
-	history   pageHistory
-	failures  routetest.Failures
-	shapes    inspect.Table
+	sampler   Sampler
 	confirmed confirmations
 	probing   sync.Once
 
@@ -90,6 +82,9 @@ func (w *watchStatus) trouble() error {
 // Name returns the name of the service.
 func (s *Service) Name() string { return s.name }
 
+// Client returns the client that watches the service.
+func (s *Service) Client() *Client { return s.client }
+
 // Calls returns the service's calls in flight.
 func (s *Service) Calls() *inflight.Set { return &s.calls }
 
@@ -101,7 +96,7 @@ func (s *Service) Pick(ctx context.Context, req decide.Request) (pick Pick, err 
 }
 
 // PickInto is Pick with the parts of a zero [Pick] or dona.Pick to fill in.
-func (s *Service) PickInto(ctx context.Context, req *decide.Request, endpoint *decide.Endpoint, d *decide.Decision, call *Call, v *visit) error {
+func (s *Service) PickInto(ctx context.Context, req *decide.Request, endpoint *decide.Endpoint, d *decide.Decision, call *Call, affinity Affinity) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -116,17 +111,17 @@ func (s *Service) PickInto(ctx context.Context, req *decide.Request, endpoint *d
 	// So it is filled in first, and the atomic operations below flush those stores.
 	d.Kind, d.Reason, d.ConfigVersion, d.Stale = res.Kind, res.Reason, p.Version(), st.stale
 	if res.Err == nil {
-		if !s.acquire(st, req, &res, v) {
+		if !s.acquire(st, req, &res, affinity) {
 			if s.client.stopped.Load() {
 				return ErrClosed
 			}
-			return s.PickInto(ctx, req, endpoint, d, call, v)
+			return s.PickInto(ctx, req, endpoint, d, call, affinity)
 		}
 		*endpoint = p.Endpoint(res.Endpoint) // no pointer, so no write barrier
 		d.Variant, d.Flag = endpoint.Variant, p.Flag(res.Flag)
 		call.service, call.program, call.index, call.load = s, p, res.Endpoint, res.Load
 		if key, share := p.Sampling(&res); share != 0 || st.monitoring.key != 0 && res.Kind == decide.KindWeight {
-			call.assigned = st.monitoring.assign(key, share, req.Unit)
+			call.Assigned = st.monitoring.assign(key, share, req.Unit)
 		}
 	}
 	if res.TypeErrors != 0 {
@@ -153,13 +148,13 @@ func (s *Service) PickInto(ctx context.Context, req *decide.Request, endpoint *d
 
 // acquire avoids ejected endpoints and counts the call as in flight. It fails if the
 // snapshot was replaced meanwhile, because the endpoint may already have been
-// reported as drained, or if the client has stopped. v is nil unless the request has a sticky session.
-func (s *Service) acquire(st *state, req *decide.Request, res *decide.Result, v *visit) bool {
+// reported as drained, or if the client has stopped. affinity may be nil.
+func (s *Service) acquire(st *state, req *decide.Request, res *decide.Result, affinity Affinity) bool {
 	if res.Load.Ejected() {
 		st.program.Avoid(req, res, *s.outliers.ids.Load())
 	}
-	if v != nil {
-		v.keepReplica(st.program, res)
+	if affinity != nil {
+		*res = affinity.Prefer(st.program, *res)
 	}
 	res.Load.Begin()
 	if s.current.Load() != st || s.client.stopped.Load() {
@@ -171,11 +166,11 @@ func (s *Service) acquire(st *state, req *decide.Request, res *decide.Result, v 
 
 // Failover implements dona.Service.Failover, which documents it.
 func (s *Service) Failover(ctx context.Context, req decide.Request, from decide.Decision) (Pick, error) {
-	return s.failover(ctx, req, from, false)
+	return s.FailoverFrom(ctx, req, from, false)
 }
 
-// failover prefers the other variants if leave is set.
-func (s *Service) failover(ctx context.Context, req decide.Request, from decide.Decision, leave bool) (pick Pick, err error) {
+// FailoverFrom is Failover that prefers the other variants if leave is set.
+func (s *Service) FailoverFrom(ctx context.Context, req decide.Request, from decide.Decision, leave bool) (pick Pick, err error) {
 	if err := ctx.Err(); err != nil {
 		return pick, err
 	}
@@ -193,7 +188,7 @@ func (s *Service) failover(ctx context.Context, req decide.Request, from decide.
 			if s.client.stopped.Load() {
 				return pick, ErrClosed
 			}
-			return s.failover(ctx, req, from, leave)
+			return s.FailoverFrom(ctx, req, from, leave)
 		}
 		pick.Endpoint = p.Endpoint(res.Endpoint)
 		pick.service, pick.program, pick.index, pick.load = s, p, res.Endpoint, res.Load

@@ -95,7 +95,7 @@ func (s *Service) startFromDisk(applyStale func()) {
 	}
 	applyStale()
 	if s.held.fromDisk {
-		s.signer.SetKey(s.held.snapshot.Config().GetCookieKey())
+		s.setCookieKey(s.held.snapshot.Config().GetCookieKey())
 		s.changed.Store(&watchStatus{fromDisk: true, staleSince: saved, problem: s.changed.Load().problem})
 		s.calls.Returns.Update(s.held.program)
 		s.useStale()

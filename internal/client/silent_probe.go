@@ -18,17 +18,12 @@ const (
 	maxSilentProbes     = 16 // per interval
 )
 
-// probeSilent starts connecting to the service's silent endpoints now and then. A port that
+// ProbeSilent starts connecting to the service's silent endpoints now and then. A port that
 // has been closed may belong to another program by the time that a request would need it.
 // It suits only callers that connect to endpoints directly.
-func (s *Service) probeSilent() {
+func (s *Service) ProbeSilent() {
 	s.probing.Do(func() {
-		c := s.client
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		if !c.closed {
-			c.work.Go(func() { s.watchSilent(c.ctx) })
-		}
+		_ = s.client.Go(s.watchSilent) // a closed client has nothing to probe
 	})
 }
 

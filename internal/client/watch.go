@@ -267,7 +267,7 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 		newlyExempt := f.GetBoundaries().GetExempt() && !have.Config().GetBoundaries().GetExempt()
 		if sameOutsideChecksum(f, have.Config()) && !newlyExempt {
 			s.received = have
-			s.signer.SetKey(f.GetCookieKey())
+			s.setCookieKey(f.GetCookieKey())
 			s.use(s.held.program, h)
 			return true, nil
 		}
@@ -278,7 +278,7 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 		if newlyExempt {
 			full.Boundaries = f.GetBoundaries()
 		}
-		s.signer.SetKey(f.GetCookieKey())
+		s.setCookieKey(f.GetCookieKey())
 		f = full
 	}
 	next, err := s.receive(f)
@@ -298,7 +298,7 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 		}
 		if sameOutsideChecksum(next.Config(), have.Config()) {
 			s.received = have // the same: one copy is enough
-			s.signer.SetKey(next.Config().GetCookieKey())
+			s.setCookieKey(next.Config().GetCookieKey())
 			s.use(s.held.program, h)
 			return true, nil
 		}
@@ -312,7 +312,7 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 	}
 	previous := s.held
 	s.held = held{snapshot: next, program: program, where: "host " + h.address}
-	s.signer.SetKey(next.Config().GetCookieKey())
+	s.setCookieKey(next.Config().GetCookieKey())
 	s.saveSoon() // first, because the client may be closed as soon as the snapshot is in use
 	s.use(program, h)
 	if previous.snapshot != nil && !sameRules(previous.snapshot.Config(), next.Config()) {

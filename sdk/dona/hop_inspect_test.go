@@ -12,7 +12,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/dodona-project/dodona/internal/client/inspect"
+	"github.com/dodona-project/dodona/internal/client/hop/inspect"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
 
+	"github.com/dodona-project/dodona/internal/ingress"
 	"github.com/dodona-project/dodona/internal/testing/donatest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
@@ -461,7 +462,7 @@ func TestIngressAsksTheOtherHost(t *testing.T) {
 	if err := edge.Ready(ctx); err != nil {
 		t.Fatal(err)
 	}
-	if _, found := edge.Table().Resolve("shop.example", "/"); !found {
+	if _, found := (*ingress.Ingress)(edge).Table().Resolve("shop.example", "/"); !found {
 		t.Error("the rule is not there")
 	}
 }

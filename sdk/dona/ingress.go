@@ -7,8 +7,7 @@ import (
 	"net/http/httputil"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/client"
-	"github.com/dodona-project/dodona/internal/routing/ingressrule"
+	"github.com/dodona-project/dodona/internal/ingress"
 )
 
 // IngressConfig configures an Ingress. The zero value routes by the rules of all
@@ -64,9 +63,9 @@ type IngressConfig struct {
 
 // Ingress is a reverse proxy for HTTP and gRPC requests from outside. The ingress
 // rules map a request's host and path to a service, which picks the endpoint.
-type Ingress client.Ingress
+type Ingress ingress.Ingress
 
-func (i *Ingress) impl() *client.Ingress { return (*client.Ingress)(i) }
+func (i *Ingress) impl() *ingress.Ingress { return (*ingress.Ingress)(i) }
 
 // IngressResult describes how a request was routed, for access logs and metrics.
 type IngressResult struct {
@@ -82,7 +81,7 @@ type IngressResult struct {
 // Ingress returns a handler that routes by the ingress rules and starts to watch
 // them. The client must have a caller service; see WithCaller.
 func (c *Client) Ingress(config IngressConfig) (*Ingress, error) {
-	i, err := c.impl().Ingress(client.IngressConfig(config))
+	i, err := ingress.New(c.impl(), ingress.Config(config))
 	return (*Ingress)(i), err
 }
 
@@ -95,7 +94,7 @@ func (i *Ingress) ServeHTTP(w http.ResponseWriter, r *http.Request) { i.impl().S
 // panics with http.ErrAbortHandler if a response breaks off or the client has left,
 // so read result in a deferred call.
 func (i *Ingress) Forward(w http.ResponseWriter, r *http.Request, result *IngressResult) {
-	i.impl().Forward(w, r, (*client.IngressResult)(result))
+	i.impl().Forward(w, r, (*ingress.Result)(result))
 }
 
 // Ready waits until the rules were read for the first time or, with
@@ -105,9 +104,6 @@ func (i *Ingress) Ready(ctx context.Context) error { return i.impl().Ready(ctx) 
 // Problem returns the reason why the rules could not be refreshed or some are invalid, or nil.
 // Requests continue to use the last rules that were loaded.
 func (i *Ingress) Problem() error { return i.impl().Problem() }
-
-// Table returns the rules in use. It is empty before Ready, and with IngressConfig.Service.
-func (i *Ingress) Table() *ingressrule.Table { return i.impl().Table() }
 
 // ReportCertificate reports a problem with the TLS certificate that visitors get for a domain.
 // expires is zero if there is no certificate. A host raises an alarm for the domain's service, and

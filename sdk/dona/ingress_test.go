@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/internal/ingress"
 	"github.com/dodona-project/dodona/internal/testing/donatest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
@@ -317,7 +318,7 @@ func TestIngressRulesChange(t *testing.T) {
 	h.failIngress(nil)
 	h.route(&donav1.Ingress{Service: "checkout", Host: "a", PathPrefix: "/"})
 	donatest.Until(t, "all is well", func() bool { return serves("a") && i.Problem() == nil })
-	if rules := i.Table().Rules(); len(rules) != 1 || rules[0].Host != "a" {
+	if rules := (*ingress.Ingress)(i).Table().Rules(); len(rules) != 1 || rules[0].Host != "a" {
 		t.Errorf("the rules are %v", rules)
 	}
 }

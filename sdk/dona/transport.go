@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/client"
+	"github.com/dodona-project/dodona/internal/client/hop"
 )
 
 // TransportConfig configures [Client.Transport]. The zero value is ready to use.
@@ -41,9 +41,9 @@ type TransportConfig struct {
 // The first request to a service waits up to 2.5 s for its snapshot and starts a watch that lasts
 // until the client is closed, so do not take service names from user input.
 func (c *Client) Transport(config TransportConfig) http.RoundTripper {
-	return c.impl().Transport(client.TransportConfig(config))
+	return hop.NewTransport(c.impl(), hop.TransportConfig(config))
 }
 
 // Classify is for Failure functions that override only some statuses. It returns a
 // response's gRPC code or else its HTTP status, and whether that is a failure by default.
-func Classify(resp *http.Response) (status int, failure bool) { return client.Classify(resp) }
+func Classify(resp *http.Response) (status int, failure bool) { return hop.Classify(resp) }

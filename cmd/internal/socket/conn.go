@@ -11,8 +11,6 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
-
-	"github.com/dodona-project/dodona/internal/protocol/proxyhooks"
 )
 
 // Conn is a net.Conn for one reader and one writer at a time. Deadlines limit only waiting:
@@ -106,8 +104,6 @@ func (c *Conn) Read(p []byte) (n int, err error) {
 
 // Drained is Quiet without the system call, so it misses data that is just arriving.
 func (c *Conn) Drained() bool { return !c.readable.Load() && !c.closed.Load() }
-
-var _ proxyhooks.QuietConn = (*Conn)(nil)
 
 // Quiet asks the kernel whether c is open and has nothing to read.
 func (c *Conn) Quiet() bool {

@@ -78,6 +78,7 @@ var order = [][]string{
 		"sdk/dona/donaotel",
 		"sdk/dona",
 		"internal/ingress/...",
+		"internal/client/hop/...",
 		"internal/client/...",
 		"sdk/dona/decide",
 		"sdk/dona/identity",

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/protocol/proxyhooks"
+	"github.com/dodona-project/dodona/internal/client/hop"
 )
 
 const (
@@ -106,7 +106,7 @@ func (l *listener) displace(conn net.Conn) (admitted bool) {
 	if l.waiting.Add(1) > maxWaiting {
 		return false
 	}
-	peeker, canPeek := conn.(proxyhooks.QuietConn)
+	peeker, canPeek := conn.(hop.QuietConn)
 	await(time.Now().Add(evictionWait), func() bool {
 		if admitted = l.takeSlot(); admitted || canPeek && peeker.Quiet() {
 			return admitted

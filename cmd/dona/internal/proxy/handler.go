@@ -12,8 +12,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/dodona-project/dodona/internal/ingress"
 	"github.com/dodona-project/dodona/internal/routing/ingressrule"
-	"github.com/dodona-project/dodona/sdk/dona"
 )
 
 // statusClientClosed is logged, as by nginx, when the client left before a response.
@@ -124,7 +124,7 @@ type response struct {
 
 	compressor *compressor // nil if the body is forwarded unchanged
 
-	result   dona.IngressResult
+	result   ingress.Result
 	status   int
 	bytes    int64
 	limited  bool // the HTTP/2 stream has a write deadline

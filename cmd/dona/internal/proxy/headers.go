@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dodona-project/dodona/internal/protocol/proxyhooks"
+	"github.com/dodona-project/dodona/internal/ingress"
 )
 
 const requestIDHeader = "X-Request-Id"
@@ -97,7 +97,7 @@ func (s *Server) forwardedClient(r *http.Request) (client string) {
 	return client
 }
 
-var _ proxyhooks.ClientResolver = (*response)(nil)
+var _ ingress.ClientResolver = (*response)(nil)
 
 // ForwardedClient gives the ingress the client's address for the requests that it samples.
 func (w *response) ForwardedClient() string { return w.server.forwardedClient(w.request) }

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/wire"
-	"github.com/dodona-project/dodona/internal/protocol/proxyhooks"
+	"github.com/dodona-project/dodona/internal/client/hop"
 )
 
 // pollingSocket is a socket.Conn on Linux. It reports a departed peer without being read.
@@ -252,7 +252,7 @@ type connContext struct {
 	onCancel func()
 }
 
-var _ proxyhooks.CancelNotifier = (*connContext)(nil)
+var _ hop.CancelNotifier = (*connContext)(nil)
 
 // OnCancel replaces the function that is called on cancellation; nil = none. Unlike
 // context.AfterFunc, it does not allocate. f must not block.

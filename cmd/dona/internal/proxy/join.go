@@ -17,6 +17,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/proxy/endpoint"
 	"github.com/dodona-project/dodona/cmd/internal/joinapi"
+	"github.com/dodona-project/dodona/internal/ingress"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
@@ -63,7 +64,7 @@ func (m *membership) unused() bool { return m.withdrawn() && !m.requested.within
 func (s *Server) Join(service string, l *net.TCPListener) (err error) {
 	member := s.newMember(service, l)
 	s.members[service] = member
-	member.ingress, err = s.client.Ingress(dona.IngressConfig{
+	member.ingress, err = s.newIngress(ingress.Config{
 		Service: service, Rewrite: restoreHeaders, Plaintext: endpoint.Transports,
 		IdleTimeout: s.config.Ingress.IdleTimeout, Failure: s.config.Ingress.Failure,
 		TLS: func(string) *tls.Config { return nil }, // its callers must not get the proxy's identity

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/site/shipcheck"
-	"github.com/dodona-project/dodona/internal/protocol/proxyhooks"
+	"github.com/dodona-project/dodona/internal/ingress"
 )
 
 // A joined listener is an endpoint of the application's Service, so monitoring systems reach it
@@ -107,7 +107,7 @@ func (m *membership) noteRequest(r *http.Request) (fromMonitor bool) {
 	return false
 }
 
-var _ proxyhooks.MonitorDetector = (*response)(nil)
+var _ ingress.MonitorDetector = (*response)(nil)
 
 // FromMonitor tells the ingress to keep the request from the canary, and out of the rollout's evidence.
 func (w *response) FromMonitor() bool { return w.fromMonitor }

@@ -1,5 +1,5 @@
 // Package proxy is the server behind dona proxy. Routing and forwarding are done by
-// dona.Ingress; this package adds what a public listener needs: TLS, limits for slow
+// package ingress; this package adds what a public listener needs: TLS, limits for slow
 // clients, trusted forwarding headers, metrics, an access log and graceful shutdown. On Linux
 // it serves ordinary HTTP/1.1 requests itself, and leaves all others to net/http.
 package proxy
@@ -24,6 +24,8 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/proxy/autotls"
 	"github.com/dodona-project/dodona/cmd/dona/internal/proxy/endpoint"
 	"github.com/dodona-project/dodona/cmd/internal/certfile"
+	"github.com/dodona-project/dodona/internal/client"
+	"github.com/dodona-project/dodona/internal/ingress"
 	"github.com/dodona-project/dodona/internal/process/logqueue"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -39,7 +41,7 @@ var headerTimeout = 10 * time.Second // also limits the TLS handshake; tests ext
 
 // Config configures a Server.
 type Config struct {
-	Ingress        dona.IngressConfig // the server sets Request and Rewrite
+	Ingress        ingress.Config // the server sets Request and Rewrite
 	Targeting      Targeting
 	TrustedProxies []netip.Prefix        // peers whose forwarding headers are kept
 	Certificate    *certfile.Certificate // nil = plaintext, unless ACME is set
@@ -64,7 +66,7 @@ type Config struct {
 type Server struct {
 	config    Config
 	client    *dona.Client
-	ingress   *dona.Ingress
+	ingress   *ingress.Ingress
 	sites     sites
 	metrics   *metrics
 	accessLog *logqueue.Queue // nil = none
@@ -83,15 +85,19 @@ type Server struct {
 	advised     atomic.Bool // --trusted-proxy has been suggested
 }
 
-// New returns a server that routes with client.
-func New(client *dona.Client, config Config) (*Server, error) {
-	s := &Server{client: client, warnings: rate.NewLimiter(1, 10), members: map[string]*Server{}}
+func (s *Server) newIngress(config ingress.Config) (*ingress.Ingress, error) {
+	return ingress.New((*client.Client)(s.client), config)
+}
+
+// New returns a server that routes with c.
+func New(c *dona.Client, config Config) (*Server, error) {
+	s := &Server{client: c, warnings: rate.NewLimiter(1, 10), members: map[string]*Server{}}
 	config.Ingress.Request, config.Ingress.Rewrite = config.Targeting.request, s.rewrite
 	config.Ingress.Plaintext, s.buffers.limit = endpoint.Transports, config.BufferBytes
 	config.Ingress.NoUploadTimeout = true // ClientTimeout applies
 	s.config, s.sites.byService = config, map[string]*site{}
 	var err error
-	if s.ingress, err = client.Ingress(config.Ingress); err != nil {
+	if s.ingress, err = s.newIngress(config.Ingress); err != nil {
 		return nil, err
 	}
 	if config.Sites != "" {

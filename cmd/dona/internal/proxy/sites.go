@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/site/sitefile"
+	"github.com/dodona-project/dodona/internal/ingress"
 	"github.com/dodona-project/dodona/internal/process/backoff"
 	"github.com/dodona-project/dodona/internal/process/polling"
-	"github.com/dodona-project/dodona/sdk/dona"
 )
 
 // sitesPoll is how often the file of Config.Sites is checked for a change.
@@ -29,11 +29,11 @@ type sites struct {
 
 type site struct {
 	service string
-	ingress *dona.Ingress
+	ingress *ingress.Ingress
 }
 
 // ingressFor returns nil for the name of a removed site.
-func (s *Server) ingressFor(host string) *dona.Ingress {
+func (s *Server) ingressFor(host string) *ingress.Ingress {
 	byName := s.sites.byName.Load()
 	if byName == nil || len(*byName) == 0 {
 		return s.ingress
@@ -113,11 +113,11 @@ func (s *Server) siteOf(service string) (*site, error) {
 	}
 	config := s.config.Ingress
 	config.Service = service
-	ingress, err := s.client.Ingress(config)
+	created, err := s.newIngress(config)
 	if err != nil {
 		return nil, err
 	}
-	s.sites.byService[service] = &site{service, ingress}
+	s.sites.byService[service] = &site{service, created}
 	return s.sites.byService[service], nil
 }
 

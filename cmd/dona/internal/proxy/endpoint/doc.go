@@ -11,5 +11,5 @@ import (
 	"time"
 )
 
-// Transports is the value for dona.IngressConfig.Plaintext. It is nil except on Linux.
+// Transports is the value for ingress.Config.Plaintext. It is nil except on Linux.
 var Transports func(idleTimeout time.Duration) http.RoundTripper

@@ -14,7 +14,7 @@ import (
 	"sync"
 
 	"github.com/dodona-project/dodona/cmd/internal/wire"
-	"github.com/dodona-project/dodona/internal/protocol/proxyhooks"
+	"github.com/dodona-project/dodona/internal/client/hop"
 )
 
 // maxHeadBytes limits the response heads that net/http parses. It is that package's default.
@@ -26,7 +26,7 @@ type exchange struct {
 	conn      *conn                  // nil once it is closed or idle again
 	upload    *upload                // nil without a request body
 	trace     *httptrace.ClientTrace // looked up only for a new connection, where that costs little
-	notifier  proxyhooks.CancelNotifier
+	notifier  hop.CancelNotifier
 	stop      func() bool // of context.AfterFunc, if there is no notifier
 
 	reader   wire.Reader
@@ -37,7 +37,7 @@ type exchange struct {
 	response http.Response
 }
 
-var _ proxyhooks.BufferedBody = (*exchange)(nil)
+var _ hop.BufferedBody = (*exchange)(nil)
 
 var chunked = []string{"chunked"}
 
@@ -96,7 +96,7 @@ func (t *transport) begin(ctx context.Context, c *conn) *exchange {
 	x := exchanges.Get().(*exchange)
 	x.transport, x.conn = t, c
 	x.reader.Reset(c.Conn)
-	if x.notifier, _ = ctx.(proxyhooks.CancelNotifier); x.notifier != nil {
+	if x.notifier, _ = ctx.(hop.CancelNotifier); x.notifier != nil {
 		x.notifier.OnCancel(c.abort)
 	} else {
 		x.stop = context.AfterFunc(ctx, c.abort)

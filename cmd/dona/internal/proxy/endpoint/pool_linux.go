@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/socket"
+	"github.com/dodona-project/dodona/internal/client/hop"
 )
 
 const (
@@ -42,6 +43,8 @@ type conn struct {
 	abort     func()        // closes it; stored so that a request does not allocate it
 	idleSince time.Duration // since epoch
 }
+
+var _ hop.QuietConn = (*socket.Conn)(nil)
 
 func dial(ctx context.Context, address string) (*conn, error) {
 	tcp, err := (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, "tcp", address)

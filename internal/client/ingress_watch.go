@@ -1,0 +1,208 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"sync/atomic"
+	"time"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// IngressWatch keeps the ingress rules up to date, from a host or from the disk cache.
+type IngressWatch struct {
+	client   *Client
+	services []string
+	refresh  time.Duration
+	apply    func([]*donav1.Ingress) error
+
+	problem atomic.Pointer[error]
+	loaded  atomic.Bool
+	ready   chan struct{} // closed with the first rules
+}
+
+// NewIngressWatch returns a watch that passes each list of rules to apply, which returns the invalid
+// ones as an error. services is the filter that apply uses, and separates the disk caches. refresh is
+// the longest wait before reconnecting.
+func (c *Client) NewIngressWatch(services []string, refresh time.Duration, apply func([]*donav1.Ingress) error) *IngressWatch {
+	return &IngressWatch{client: c, services: services, refresh: refresh, apply: apply, ready: make(chan struct{})}
+}
+
+// Run watches until ctx ends. Start it with [Client.Go].
+func (w *IngressWatch) Run(ctx context.Context) { w.client.startWatch(ctx, w) }
+
+// Ready waits for the first rules.
+func (w *IngressWatch) Ready(ctx context.Context) error {
+	if w.loaded.Load() && w.client.ctx.Err() == nil {
+		return nil
+	}
+	select {
+	case <-w.ready:
+		return nil
+	case <-ctx.Done():
+		err := fmt.Errorf("wait for the ingress rules: %w", context.Cause(ctx))
+		if problem := w.Problem(); problem != nil {
+			err = fmt.Errorf("%w: %w", err, problem)
+		}
+		return err
+	case <-w.client.ctx.Done():
+		return ErrClosed
+	}
+}
+
+// Problem returns why the rules could not be refreshed or some are invalid, or nil.
+func (w *IngressWatch) Problem() error {
+	if err := w.problem.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+func (w *IngressWatch) use(rules []*donav1.Ingress) error {
+	err := w.apply(rules)
+	if !w.loaded.Swap(true) {
+		close(w.ready)
+	}
+	return err
+}
+
+func (w *IngressWatch) follow(ctx context.Context, h *host, start *startup) {
+	c := w.client
+	reconnect := c.newReconnector()
+	for h != nil {
+		start.try(h)
+		err := w.watch(ctx, h, start, reconnect)
+		if ctx.Err() != nil {
+			return
+		}
+		c.note(h, err)
+		if isDenial(err) {
+			start.end()
+		}
+		start.Lock()
+		start.hostFailed(h, err)
+		start.Unlock()
+		w.setProblem(h, err)
+		if storeProblem(err) {
+			reconnect.retry.Applied()
+		}
+		h = reconnect.wait(ctx, h, err, min(w.refresh, reconnect.retry.Next(c.another(h))))
+	}
+}
+
+func (w *IngressWatch) watchRequest() *donav1.WatchIngressRequest {
+	return &donav1.WatchIngressRequest{CallerService: w.client.opts.CallerService, CallerRegion: w.client.opts.CallerRegion}
+}
+
+func (w *IngressWatch) probe(ctx context.Context, h *host) (apply func(), err error) {
+	api, err := w.client.api(ctx, h)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := api.WatchIngress(ctx, w.watchRequest())
+	if err != nil {
+		return nil, err
+	}
+	list, err := stream.Recv()
+	switch {
+	case isDenial(err):
+		return func() { w.setProblem(h, err) }, nil
+	case err != nil:
+		return nil, err
+	case cachedOnly(stream):
+		return func() { w.takeStale(list, h) }, errNoStore
+	}
+	return func() { w.take(list, h) }, nil
+}
+
+func (w *IngressWatch) take(list *donav1.IngressRules, h *host) {
+	w.setProblem(h, w.use(list.GetRules()))
+	w.saveCached(list.GetRules())
+}
+
+func (w *IngressWatch) takeStale(list *donav1.IngressRules, h *host) {
+	if !w.loaded.Load() { // rules have no version, so the ones in use may be newer
+		w.take(list, h)
+	}
+}
+
+// watch applies each list of rules that h sends, and returns the error that ends the stream.
+func (w *IngressWatch) watch(ctx context.Context, h *host, start *startup, reconnect *reconnector) error {
+	api, err := w.client.api(ctx, h)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	late := time.AfterFunc(firstFrame, func() { cancel(errSilent) })
+	defer late.Stop()
+	leave := w.client.stay(h, cancel)
+	defer leave()
+
+	stream, err := api.WatchIngress(ctx, w.watchRequest())
+	for err == nil {
+		var list *donav1.IngressRules
+		list, err = stream.Recv()
+		late.Stop()
+		if err != nil {
+			break
+		}
+		if cachedOnly(stream) {
+			apply := func() { w.takeStale(list, h) }
+			if !start.postpone(h, apply) {
+				apply()
+			}
+			return errNoStore
+		}
+		start.end()
+		reconnect.applied()
+		w.client.note(h, nil)
+		w.take(list, h)
+	}
+	return cmp.Or(context.Cause(ctx), err)
+}
+
+func (w *IngressWatch) setProblem(h *host, err error) {
+	if err != nil {
+		err = fmt.Errorf("host %s: %w", h.address, err)
+		if last := w.Problem(); last == nil || last.Error() != err.Error() {
+			w.client.opts.Log.Warn("could not load all ingress rules", "host", h.address, "error", err)
+		}
+	}
+	w.problem.Store(&err)
+}
+
+// cacheScope separates ingresses that share a cache but see different rules.
+func (w *IngressWatch) cacheScope() string {
+	return fmt.Sprintf("%q %q %q", w.client.opts.CallerService, w.client.opts.CallerRegion, w.services)
+}
+
+func (w *IngressWatch) startFromDisk(applyStale func()) {
+	applyStale()
+	dir := w.client.cache.dir()
+	if dir == nil || w.loaded.Load() {
+		return
+	}
+	rules, err := dir.LoadIngress(w.cacheScope())
+	if err == nil {
+		err = w.use(rules)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		w.client.opts.Log.Warn("ignoring invalid cached ingress rules", "error", err)
+	}
+}
+
+func (w *IngressWatch) saveCached(rules []*donav1.Ingress) {
+	dir := w.client.cache.dir()
+	if dir == nil {
+		return
+	}
+	if err := dir.SaveIngress(w.cacheScope(), rules); err != nil {
+		w.client.opts.Log.Warn("could not cache the ingress rules", "error", err)
+	}
+}
