@@ -59,7 +59,8 @@ func (a *attempt) wrap(resp *http.Response) {
 		a.status.Failure = a.hop.Failure(resp)
 	}
 	// A plain response to a method that used to work means that the endpoint lost its handler.
-	if a.method != "" && (resp.StatusCode == http.StatusOK || resp.StatusCode == http.StatusNotFound) && a.hop.Service.Calls().Routes.Served(a.method) {
+	isPlain := resp.StatusCode == http.StatusOK || resp.StatusCode == http.StatusNotFound
+	if a.method != "" && isPlain && a.hop.Service.Calls().Routes.Served(a.method) {
 		a.status.Failure = true
 	}
 	a.recordHistory()
@@ -172,7 +173,8 @@ func (a *attempt) endGRPC(fields http.Header) {
 			return
 		}
 	}
-	if routes := &a.hop.Service.Calls().Routes; code == codes.OK {
+	routes := &a.hop.Service.Calls().Routes
+	if code == codes.OK {
 		if a.Purpose.Allows(purpose.ReportActivity) {
 			routes.MarkServed(a.method)
 		}

@@ -17,7 +17,8 @@ func ContentType(h http.Header) string {
 // IsGRPC reports whether a content type is that of gRPC. It excludes gRPC-Web.
 func IsGRPC(contentType string) bool {
 	rest, ok := strings.CutPrefix(contentType, "application/grpc")
-	return ok && (rest == "" || rest[0] == '+' || rest[0] == ';')
+	endsThere := rest == "" || rest[0] == '+' || rest[0] == ';'
+	return ok && endsThere
 }
 
 // IsGRPCWeb reports whether a content type is that of gRPC-Web.
