@@ -194,7 +194,7 @@ func (a *attempt) writableHeader() http.Header {
 	return a.out.Header
 }
 
-// Abort implements flight.Aborter.
+// Abort implements inflight.Aborter.
 func (a *attempt) Abort(cause error) {
 	a.cancelContext(cause)
 	// Cancelling interrupts neither an upgraded connection nor a request body read.

@@ -8,7 +8,7 @@ import (
 	"github.com/dodona-project/dodona/internal/client/inflight"
 )
 
-// renewer is a transport that can stop using its old connections to an endpoint; see [flight.Returns].
+// renewer is a transport that can stop using its old connections to an endpoint; see [inflight.Returns].
 type renewer interface {
 	// renew keeps new requests off the connections that were opened before an address returned.
 	// Requests in flight continue.
@@ -42,7 +42,7 @@ type suppliedTransport struct {
 	http.RoundTripper
 
 	mu      sync.Mutex
-	renewed atomic.Uint64 // a flight.Moment
+	renewed atomic.Uint64 // a inflight.Moment
 }
 
 func supplied(transport http.RoundTripper) http.RoundTripper {

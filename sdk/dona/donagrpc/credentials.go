@@ -46,7 +46,7 @@ type socket struct {
 	aborted atomic.Bool
 }
 
-// Abort implements flight.Aborter, for a stream that WithStreams does not intercept. It also ends the
+// Abort implements inflight.Aborter, for a stream that WithStreams does not intercept. It also ends the
 // other calls to that endpoint, which no longer gets new ones either.
 func (s *socket) Abort(error) {
 	if !s.aborted.Swap(true) {

@@ -48,7 +48,7 @@ func interceptStream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.Client
 	return s, nil
 }
 
-// Abort implements flight.Aborter.
+// Abort implements inflight.Aborter.
 func (s *stream) Abort(cause error) { s.cancel(cause) }
 
 func (s *stream) SendMsg(m any) error {
