@@ -36,7 +36,13 @@ type Call struct {
 }
 
 // Done implements dona.Pick.Done, which documents it.
-func (p *Call) Done(o decide.Outcome) { p.done(o, "", p.Sample("")) }
+func (p *Call) Done(o decide.Outcome) {
+	if p.Assigned.Use == NotSampled { // the usual case, which saves copying a sample twice
+		p.done(o, "", report.Sample{})
+		return
+	}
+	p.done(o, "", p.Sample(""))
+}
 
 func (p *Call) done(o decide.Outcome, route string, sample report.Sample) {
 	if p.load == nil {
