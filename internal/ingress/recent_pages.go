@@ -66,7 +66,7 @@ func (h *siteHop) pageClient(req *http.Request) uint32 {
 // notePage records a response that is a page, whether or not it is sampled. Browsers request a
 // page's files before its body is complete.
 func (h *siteHop) notePage(e *hop.Exchange) {
-	if !e.IsDocument() || h.visit != nil && !h.visit.browsersOnly {
+	if h.visit != nil && !h.visit.browsersOnly {
 		return
 	}
 	if visitor := h.pageClient(e.Req); visitor != 0 {

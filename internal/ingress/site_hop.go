@@ -60,7 +60,7 @@ func (h *siteHop) Responded(e *hop.Exchange) {
 	if v := h.visit; v != nil {
 		v.IsScript, v.cacheMiss = e.IsScript, e.CacheMiss
 	}
-	if e.Pick.Assigned.Use != client.NotSampled {
+	if e.IsDocument {
 		h.notePage(e)
 	}
 }
@@ -70,9 +70,9 @@ func (h *siteHop) Excused(e *hop.Exchange) bool { return h.foreignAction(e) }
 // Describe adds what is known about the visitor. A cookie shows whether a form or script that has
 // sent the request belongs to the variant.
 func (h *siteHop) Describe(e *hop.Exchange, s report.Sample) report.Sample {
-	loadsPage := reqkind.Of(e.Req).Page && reqkind.IsRead(e.Req)
-	if v := h.visit; v != nil && len(v.Tags) > 0 && !loadsPage {
-		s.OwnPage = v.lastPageFrom(e.Pick.Endpoint.Variant)
+	if v := h.visit; v != nil && len(v.Tags) > 0 {
+		loadsPage := v.Page && reqkind.IsRead(e.Req)
+		s.OwnPage = loadsPage || v.lastPageFrom(e.Pick.Endpoint.Variant)
 	}
 	s.Network = h.NetworkHash(h.site.VisitorKey(), e.Req)
 	if h.Anonymous() {
@@ -84,11 +84,10 @@ func (h *siteHop) Describe(e *hop.Exchange, s report.Sample) report.Sample {
 	h.describeHistory(e, &s)
 	switch {
 	case e.Resp == nil:
-	case e.Kind().Missing(e.Resp):
-		s.ForeignAsset = s.ForeignAsset && !h.ownsMiss(e)
-	case e.Resp.StatusCode == http.StatusOK:
-		showsPage := reqkind.IsNavigation(e.Req) && reqkind.IsHTML(e.Resp)
-		s.PageWithoutSticky = showsPage && h.visit == nil && h.Anonymous()
+	case s.ForeignAsset:
+		s.ForeignAsset = !e.Kind().Missing(e.Resp) || !h.ownsMiss(e)
+	case e.Resp.StatusCode == http.StatusOK && h.visit == nil:
+		s.PageWithoutSticky = h.Anonymous() && reqkind.IsHTML(e.Resp) && reqkind.IsNavigation(e.Req)
 	}
 	return s
 }

@@ -61,8 +61,9 @@ type Exchange struct {
 	Pick    client.Pick
 	Purpose purpose.Purpose
 
-	IsScript  bool // the response has the media type of HTML, but runs as a script
-	CacheMiss bool // the response asks for a persisted GraphQL query, so it is neither success nor failure
+	IsDocument bool // the response is HTML that may refer to other files; set only while calls are sampled
+	IsScript   bool // the response has the media type of HTML, but runs as a script
+	CacheMiss  bool // the response asks for a persisted GraphQL query, so it is neither success nor failure
 
 	method string // the path of a gRPC or gRPC-Web request
 	status inflight.Status
@@ -76,11 +77,6 @@ func (e *Exchange) Kind() reqkind.Kind {
 	k := reqkind.Of(e.Req)
 	k.IsScript = e.IsScript
 	return k
-}
-
-// IsDocument reports whether the response is HTML that may refer to other files.
-func (e *Exchange) IsDocument() bool {
-	return e.Resp.StatusCode == http.StatusOK && reqkind.IsHTML(e.Resp) && !reqkind.Of(e.Req).Code
 }
 
 func (a *attempt) excused() bool { return a.hop.Hooks != nil && a.hop.Hooks.Excused(&a.Exchange) }

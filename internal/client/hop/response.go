@@ -28,7 +28,8 @@ func (a *attempt) wrap(resp *http.Response) {
 	a.Resp, a.body = resp, resp.Body
 	a.call.Responded(resp.ContentLength < 0)
 	resp.Body = a
-	if a.Pick.Assigned.Use != client.NotSampled && a.IsDocument() {
+	if a.Pick.Assigned.Use != client.NotSampled && isDocument(a.Req, resp) {
+		a.IsDocument = true
 		a.hop.Service.sawPage.Store(true)
 	}
 	if hooks := a.hop.Hooks; hooks != nil {
@@ -74,6 +75,10 @@ func (a *attempt) wrap(resp *http.Response) {
 		a.end(inflight.Completed, a.status) // callers often leave an empty body open
 		a.releaseContext()
 	}
+}
+
+func isDocument(req *http.Request, resp *http.Response) bool {
+	return resp.StatusCode == http.StatusOK && reqkind.IsHTML(resp) && !reqkind.Of(req).Code
 }
 
 func (a *attempt) Read(p []byte) (int, error) {
