@@ -43,7 +43,7 @@ func (s *Service) AwaitSnapshot(ctx context.Context) error {
 func (s *Service) PickVariant(ctx context.Context, req *decide.Request, affinity Affinity, fallback bool, matches func(variant string) bool) (pick Pick, ok bool) {
 	st := s.current.Load()
 	res := st.program.Revisit(req, fallback, matches)
-	if res.Load == nil {
+	if res.Load == nil || s.client.stopped.Load() {
 		return pick, false
 	}
 	if !s.acquire(st, req, &res, affinity) {
@@ -62,6 +62,9 @@ func (s *Service) PickCanary(ctx context.Context, req *decide.Request, affinity 
 		}
 		if s.acquire(st, req, &res, affinity) {
 			return s.pickOf(ctx, st, req, &res), nil
+		}
+		if s.client.stopped.Load() {
+			return Pick{}, ErrClosed
 		}
 	}
 }

@@ -75,6 +75,22 @@ func TestPreviewReachesOnlyTheCanary(t *testing.T) {
 	}
 }
 
+func TestClosedClientInsideABoundaryPicksNoVariant(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		snapshot, token := previewedCanary(50)
+		snapshot.Boundaries = &donav1.Boundaries{Exempt: true}
+		serve := func(http.ResponseWriter, *http.Request) {}
+		site := newSampledSite(t, snapshot, true, serve, serve)
+		visitor := site.client("192.0.2.1:1")
+		visitor.expectStatus(http.StatusOK, "/", asPage) // its cookie now names a variant
+		if err := site.Client.Close(); err != nil {
+			t.Fatal(err)
+		}
+		visitor.expectStatus(http.StatusBadGateway, "/", asPage)
+		visitor.expectStatus(http.StatusBadGateway, "/", "Dona-Preview: "+token)
+	})
+}
+
 func TestUnusablePreviewSelectsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		snapshot, token := previewedCanary(50)
