@@ -132,7 +132,7 @@ func (s *initSettings) copyKeys(dataDir string) error {
 		return err
 	}
 	for _, name := range names {
-		key, err := secretfile.Read(filepath.Join(s.join, name), 1<<20)
+		key, err := secretfile.ReadKey(filepath.Join(s.join, name), 1<<20)
 		if err != nil {
 			return fmt.Errorf("%w: %w", store.ErrRefused, err)
 		}

@@ -140,7 +140,7 @@ func newGateway(s *settings.Settings, log *slog.Logger) (_ *gateway, err error) 
 
 // trusting makes a configuration of TLS that trusts what a file has.
 func trusting(file string) (*tls.Config, error) {
-	text, err := textfile.Read(file)
+	text, err := textfile.ReadPEM(file)
 	if err != nil {
 		return nil, err
 	}

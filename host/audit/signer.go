@@ -54,7 +54,7 @@ func OpenSigner(file string, create bool) (*Signer, error) {
 // ReadSigner is OpenSigner for a key that the operator supplies. It accepts the symbolic
 // links and modes of Kubernetes volumes and systemd credentials.
 func ReadSigner(file string) (*Signer, error) {
-	text, err := secretfile.Read(file, 64<<10)
+	text, err := secretfile.ReadKey(file, 64<<10)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("attestation key: %w", err)
 	}

@@ -96,7 +96,7 @@ func LoadCA(trustDomain, certFile, keyFile string) (*CA, error) {
 	if err != nil {
 		return nil, err
 	}
-	keys, err := secretfile.Read(keyFile, maxFile)
+	keys, err := secretfile.ReadKey(keyFile, maxFile)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", store.ErrRefused, err)
 	}

@@ -21,7 +21,7 @@ func KeyID(key ed25519.PublicKey) string {
 
 // ReadPrivateKey reads an Ed25519 key in PKCS #8 PEM.
 func ReadPrivateKey(path string) (ed25519.PrivateKey, error) {
-	text, err := secretfile.Read(path, maxKeyFile)
+	text, err := secretfile.ReadKey(path, maxKeyFile)
 	if err != nil {
 		return nil, err
 	}

@@ -54,11 +54,11 @@ func (c *Certificate) Get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 }
 
 func (c *Certificate) reload() (changed bool, err error) {
-	cert, err := textfile.Read(c.certFile)
+	cert, err := textfile.ReadPEM(c.certFile)
 	if err != nil {
 		return false, err
 	}
-	key, err := textfile.Read(c.keyFile)
+	key, err := textfile.ReadPEM(c.keyFile)
 	if err != nil {
 		return false, err
 	}

@@ -122,7 +122,7 @@ func (c *ControlPlane) id() (string, error) {
 	if c.agent != nil {
 		return c.idIn(c.agent.ID().String(), []*url.URL{c.agent.ID().URL()})
 	}
-	text, err := textfile.Read(c.cert)
+	text, err := textfile.ReadPEM(c.cert)
 	if err != nil {
 		return "", err
 	}
@@ -161,7 +161,7 @@ func (c *ControlPlane) GetX509SVID() (*x509svid.SVID, error) {
 	if err != nil {
 		return nil, err
 	}
-	key, err := secretfile.Read(c.key, maxPEM)
+	key, err := secretfile.ReadKey(c.key, maxPEM)
 	if err != nil {
 		return nil, err
 	}
@@ -173,7 +173,7 @@ func (c *ControlPlane) GetX509BundleForTrustDomain(domain spiffeid.TrustDomain) 
 	if c.agent != nil {
 		return c.agent.GetX509BundleForTrustDomain(domain)
 	}
-	text, err := textfile.Read(c.ca)
+	text, err := textfile.ReadPEM(c.ca)
 	if err != nil {
 		return nil, err
 	}

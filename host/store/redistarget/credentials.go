@@ -61,7 +61,7 @@ func TLSConfig(t *Target) (*tls.Config, error) {
 	if t.CAFile == "" {
 		return c, nil
 	}
-	text, err := textfile.Read(t.CAFile)
+	text, err := textfile.ReadPEM(t.CAFile)
 	if err != nil {
 		return nil, fmt.Errorf("store.redis.ca_file: %w", err)
 	}
@@ -79,7 +79,7 @@ func (t *Target) clientCertificate(*tls.CertificateRequestInfo) (*tls.Certificat
 	if err != nil {
 		return nil, fmt.Errorf("store.redis.cert_file: %w", err)
 	}
-	key, err := secretfile.Read(t.KeyFile, maxPEM)
+	key, err := secretfile.ReadKey(t.KeyFile, maxPEM)
 	if err != nil {
 		return nil, fmt.Errorf("store.redis.key_file: %w", err)
 	}

@@ -137,7 +137,7 @@ func (r *secretResolver) servers(key string, configured []config.PluginServer, o
 			}
 		}
 		if s.KeyFile != "" {
-			_, err := secretfile.Read(s.KeyFile, maxServersLen)
+			_, err := secretfile.ReadKey(s.KeyFile, maxServersLen)
 			r.check(key+".key_file", err)
 		}
 		_, err := s.Transport()

@@ -21,9 +21,21 @@ import (
 
 // Read returns the decoded text of a secret file of at most limit bytes. Errors include
 // the path.
-func Read(path string, limit int64) ([]byte, error) { return read(path, limit, Check) }
+func Read(path string, limit int64) ([]byte, error) {
+	text, err := ReadKey(path, limit)
+	if err != nil {
+		return nil, err
+	}
+	if err := textfile.CheckLines(text); err != nil {
+		return nil, fmt.Errorf("%s %w", path, err)
+	}
+	return text, nil
+}
 
-// ReadPublic is Read for certificates and other files that are not confidential. It
+// ReadKey is Read for a PEM file; see [textfile.ReadPEM].
+func ReadKey(path string, limit int64) ([]byte, error) { return read(path, limit, Check) }
+
+// ReadPublic is ReadKey for certificates and other files that are not confidential. It
 // does not check permissions.
 func ReadPublic(path string, limit int64) ([]byte, error) {
 	return read(path, limit, func(f *os.File) error { _, err := statRegular(f); return err })
@@ -45,10 +57,7 @@ func read(path string, limit int64, check func(*os.File) error) ([]byte, error) 
 	if int64(len(data)) > limit {
 		return nil, fmt.Errorf("%s is too large: it must be at most %d bytes", path, limit)
 	}
-	if data, err = textfile.Decode(data); err != nil {
-		return nil, fmt.Errorf("%s %w", path, err)
-	}
-	return data, nil
+	return textfile.DecodeUnchecked(data), nil
 }
 
 // Check applies the rule to a file that the caller opened, for example through an

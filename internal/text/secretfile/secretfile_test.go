@@ -37,3 +37,18 @@ func TestRead(t *testing.T) {
 		}
 	}
 }
+
+// OpenSSL writes the name of a key in front of its PEM block, in the bytes that the key store had.
+func TestOnlyPEMFilesMayHaveOtherEncodings(t *testing.T) {
+	const text = "friendlyName: M\xfcller\n-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n"
+	path := filepath.Join(t.TempDir(), "key")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := ReadKey(path, 1<<10); err != nil || string(got) != text {
+		t.Errorf("as a key: got %q, %v", got, err)
+	}
+	if _, err := Read(path, 1<<10); err == nil || !strings.Contains(err.Error(), "line 1 is not UTF-8") {
+		t.Errorf("as a password: got %v", err)
+	}
+}

@@ -23,10 +23,18 @@ var ErrEncoding = errors.New("is not UTF-8 text (it has a NUL, an invalid byte o
 // that Check rejects. Put the file's name in front of the error.
 func Decode(data []byte) ([]byte, error) {
 	text := DecodeUnchecked(data)
-	if i := bytes.IndexFunc(text, IsUndecoded); i >= 0 {
-		return nil, fmt.Errorf("line %d %w", 1+bytes.Count(text[:i], []byte("\n")), ErrEncoding)
+	if err := CheckLines(text); err != nil {
+		return nil, err
 	}
 	return text, nil
+}
+
+// CheckLines reports the first line of decoded text that Check rejects.
+func CheckLines(text []byte) error {
+	if i := bytes.IndexFunc(text, IsUndecoded); i >= 0 {
+		return fmt.Errorf("line %d %w", 1+bytes.Count(text[:i], []byte("\n")), ErrEncoding)
+	}
+	return nil
 }
 
 // DecodeUnchecked converts UTF-8, or UTF-16 with a byte order mark, to UTF-8 with LF line endings
@@ -80,6 +88,13 @@ func Read(path string) ([]byte, error) {
 		return nil, fmt.Errorf("%s %w", path, err)
 	}
 	return data, nil
+}
+
+// ReadPEM is Read without the check of the encoding. The blocks of a PEM file are base64, so they cannot
+// change unnoticed, and tools write names in any encoding between them.
+func ReadPEM(path string) ([]byte, error) {
+	data, err := ReadRaw(path)
+	return DecodeUnchecked(data), err
 }
 
 // IsSpace reports whether r is whitespace or one of the invisible characters that come

@@ -232,7 +232,7 @@ func (p places) read() (f files, seen [sha256.Size]byte, err error) {
 	for i, into := range []*[]byte{&f.cert, &f.key, &f.bundle} {
 		path, read := filepath.Join(p.dir, p.names[i]), secretfile.ReadPublic
 		if into == &f.key {
-			read = secretfile.Read
+			read = secretfile.ReadKey
 		}
 		if err := secretfile.CheckParent(path); err != nil {
 			return f, seen, err

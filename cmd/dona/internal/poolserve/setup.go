@@ -183,7 +183,7 @@ func (s *Setup) probe(o Options) (mapping, error) {
 		probe["basic_target"] = o.CheckTarget
 	}
 	if o.ProxyCA != "" {
-		ca, err := textfile.Read(o.ProxyCA)
+		ca, err := textfile.ReadPEM(o.ProxyCA)
 		if err != nil {
 			return nil, fmt.Errorf("--proxy-ca: %w", err)
 		}

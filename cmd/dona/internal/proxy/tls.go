@@ -13,7 +13,7 @@ import (
 func UpstreamTLS(caFile, serverName string) (func(service string) *tls.Config, error) {
 	config := &tls.Config{ServerName: serverName, MinVersion: tls.VersionTLS12}
 	if caFile != "" {
-		pem, err := textfile.Read(caFile)
+		pem, err := textfile.ReadPEM(caFile)
 		if err != nil {
 			return nil, err
 		}

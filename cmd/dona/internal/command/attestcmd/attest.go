@@ -210,7 +210,7 @@ func validAlone(err error) error {
 }
 
 func readKey(file string) (ed25519.PublicKey, error) {
-	text, err := textfile.Read(file)
+	text, err := textfile.ReadPEM(file)
 	if err != nil {
 		return nil, cliapp.Configf("--key: %v", err)
 	}
