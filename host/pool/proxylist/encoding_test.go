@@ -21,6 +21,7 @@ func TestAnotherEncodingRejectsOnlyItsLines(t *testing.T) {
 		"row":                   {"ip,port,user,pass\n192.0.2.1,80,u,p\ufffd\n192.0.2.2,80,u,p", 1, []int{2}},
 		"row of two lines":      {"ip,port,note,user,pass\n192.0.2.1,80,\"a\nb\",u,p\ufffd\n192.0.2.2,80,,u,p", 1, []int{2}},
 		"JSON item":             {"[{\"ip\":\"192.0.2.1:80\",\"user\":\"u\",\"pass\":\"p\ufffd\"},\"192.0.2.2:80:u:p\"]", 1, []int{1}},
+		"JSON escape":           {`[{"ip":"192.0.2.1:80","user":"u","pass":"p\ud800"},"192.0.2.2:80:u:\u0070"]`, 1, []int{1}},
 		"lone surrogate":        {"\xff\xfeh\x00:\x001\x00:\x00u\x00:\x00\x3d\xd8", 0, []int{1}},
 		"UTF-16 without a mark": {"h\x00:\x001\x00\n\x00h\x00:\x002\x00", 0, []int{1, 2}},
 	} {

@@ -46,7 +46,7 @@ func DecodeUnchecked(data []byte) []byte {
 	if bytes.IndexByte(text, '\r') >= 0 {
 		text = bytes.ReplaceAll(bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n"))
 	}
-	return text
+	return bytes.ReplaceAll(text, []byte("\n\ufeff"), []byte("\n")) // the marks of concatenated files
 }
 
 // IsUndecoded reports whether r shows that text was saved in another encoding. Using such text

@@ -23,6 +23,12 @@ func TestDecode(t *testing.T) {
 	}
 }
 
+func TestDecodeDropsTheMarksOfConcatenatedFiles(t *testing.T) {
+	if got, err := Decode([]byte("\ufeffa: 1\r\n\ufeff---\r\nb: \ufeff2")); string(got) != "a: 1\n---\nb: \ufeff2" {
+		t.Errorf("%q, %v", got, err)
+	}
+}
+
 func TestDecodeNamesTheLineAndTheEncoding(t *testing.T) {
 	for name, c := range map[string]struct{ data, line string }{
 		"truncated UTF-16":           {"\xff\xfea", "line 1 "},
