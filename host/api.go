@@ -31,7 +31,7 @@ func (h *Host) apiOptions() api.Options {
 }
 
 // openAPI creates the gRPC server with all services, and mounts their HTTP routes.
-func (h *Host) openAPI(control *api.ControlPlane, checks *healthcheck.Broker, egress *pool.Pool, tokens *rest.Tokens) error {
+func (h *Host) openAPI(control *api.ControlPlane, checks *healthcheck.Broker, egress *pool.Pool) error {
 	o := h.apiOptions()
 	o.HostAdmin.Sessions, o.HostAdmin.Archive = control.Sessions, control.Attester.Archive
 	o.HostAdmin.Operate.Release = h.releaseStore(control)
@@ -44,6 +44,6 @@ func (h *Host) openAPI(control *api.ControlPlane, checks *healthcheck.Broker, eg
 		return err
 	}
 	h.grpc = edge.GRPC
-	h.http.Mount(edge, control, rest.New(rest.Options{Pool: egress, Tokens: tokens, Admit: edge.AdmitREST, Logger: h.log.Named("rest")}))
+	h.http.Mount(edge, control, rest.New(rest.Options{Pool: egress, Tokens: h.tokens, Admit: edge.AdmitREST, Logger: h.log.Named("rest")}))
 	return nil
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/alarm"
 	"github.com/dodona-project/dodona/host/notify"
+	"github.com/dodona-project/dodona/host/pool/rest"
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/wiring/hostidentity"
 	"github.com/dodona-project/dodona/host/wiring/hoststore"
@@ -34,6 +35,7 @@ import (
 type Host struct {
 	config    *config.Config
 	receivers notify.Config
+	tokens    *rest.Tokens // of the extraction API; nil if it has none
 	log       hclog.Logger
 	metrics   *prometheus.Registry
 	exporter  *telemetry.Exporter
@@ -76,7 +78,7 @@ func New(c *config.Config, log hclog.Logger) (_ *Host, err error) {
 		}
 	}
 
-	// Validate the settings before opening the store, so that invalid ones create no data.
+	// Validate the settings before opening the store, so that invalid ones neither create nor migrate data.
 	otlp, err := telemetry.Read(os.Getenv)
 	if err != nil {
 		return nil, configError("environment", err)
@@ -90,6 +92,12 @@ func New(c *config.Config, log hclog.Logger) (_ *Host, err error) {
 		if h.receivers, err = notify.Load(c.NotificationsFile); err != nil {
 			return nil, &config.Error{Problems: []config.Problem{{Where: "configuration", Key: "notifications.file", Text: "is invalid:\n" + err.Error()}}}
 		}
+	}
+	if h.tokens, err = h.openExtractionTokens(); err != nil {
+		return nil, err
+	}
+	if err := h.identity.CheckCAs(); err != nil {
+		return nil, err
 	}
 	if err := h.identity.OpenSource(); err != nil {
 		return nil, err

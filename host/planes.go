@@ -76,10 +76,6 @@ func (h *Host) wire() error {
 	if supplier.Supplier, err = h.newSupplier(p.pool); err != nil {
 		return err
 	}
-	tokens, err := h.openExtractionTokens()
-	if err != nil {
-		return err
-	}
 	checks.Broker = healthcheck.New(healthcheck.Options{
 		Store: st.Store, Planes: map[string]healthcheck.Plane{service.CheckPlane: plane, pool.CheckPlane: p.pool},
 		Rules: healthcheck.DefaultRules(c.CheckInterval, c.CheckTimeout), Window: c.ControlPlane.MaxCheckClaim,
@@ -198,5 +194,5 @@ func (h *Host) wire() error {
 		Store: st.Store, Plane: plane, Sessions: p.sessions, Revocations: h.identity.Revocations(), TrustDomain: c.TrustDomain, Alarms: &h.alarms, Logger: h.log,
 	}))
 	h.planes = p
-	return h.openAPI(control, checks.Broker, p.pool, tokens)
+	return h.openAPI(control, checks.Broker, p.pool)
 }

@@ -480,3 +480,25 @@ func TestRefusedStartsAreClean(t *testing.T) {
 		}
 	}
 }
+
+// The store may be one that only the previous release can open until a start migrates it.
+func TestAnInvalidFileStopsTheHostBeforeItOpensTheStore(t *testing.T) {
+	t.Parallel()
+	invalid := filepath.Join(t.TempDir(), "invalid")
+	check(t, os.WriteFile(invalid, []byte("neither a token nor PEM\n"), 0o600))
+	for setting, flags := range map[string]map[string]string{
+		"pool.tokens_file": {"pool-tokens-file": invalid},
+		"identity.ca_cert": {"identity-ca-cert": invalid, "identity-ca-key": invalid},
+	} {
+		data := filepath.Join(t.TempDir(), "data")
+		flags["data-dir"], flags["trust-domain"] = data, domain
+		c, err := config.Load("", nil, flags)
+		check(t, err)
+		if _, err = host.New(c, hclog.NewNullLogger()); err == nil || !strings.Contains(err.Error(), setting) {
+			t.Errorf("%s: %v", setting, err)
+		}
+		if _, err := os.Stat(data); err == nil {
+			t.Errorf("%s: the data directory was made", setting)
+		}
+	}
+}

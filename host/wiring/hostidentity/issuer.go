@@ -108,6 +108,15 @@ func (m *Manager) issueWith(ctx context.Context, st *hoststore.Handle, issuer *i
 	return nil
 }
 
+// CheckCAs reports a configured CA that OpenIssuer could not load. It needs no store.
+func (m *Manager) CheckCAs() error {
+	if !m.o.Config.Identities {
+		return nil
+	}
+	_, _, err := configuredCAs(m.o.Config)
+	return err
+}
+
 // configuredCAs loads identity.ca_cert and identity.next_ca_cert. Each is nil if unset.
 func configuredCAs(c *config.Config) (given, next *identity.CA, err error) {
 	if given, err = loadCA(c, "identity.ca_cert", c.CACert, c.CAKey); err == nil {
