@@ -8,7 +8,7 @@ import (
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 
-func TestAnotherEncodingRejectsOnlyItsLines(t *testing.T) {
+func TestAnotherEncodingRejectsOnlyTheLoginsThatItChanges(t *testing.T) {
 	for name, c := range map[string]struct {
 		list     string
 		accepted int
@@ -16,8 +16,9 @@ func TestAnotherEncodingRejectsOnlyItsLines(t *testing.T) {
 	}{
 		"Latin-1 password":      {"192.0.2.1:80:u:p\xe9\n192.0.2.2:80:u:p", 1, []int{1}},
 		"replaced password":     {"192.0.2.1:80:u:p\ufffd\n192.0.2.2:80:u:p", 1, []int{1}},
-		"comment":               {"# caf\xe9\n192.0.2.2:80:u:p", 1, []int{1}},
-		"header":                {"pass;user;ip;port;r\xe9gion\np;u;192.0.2.2;80;x", 1, []int{1}},
+		"comment":               {"# caf\xe9\n192.0.2.2:80:u:p # Z\xfcrich", 1, nil},
+		"unused column":         {"pass;user;ip;port;r\xe9gion\np;u;192.0.2.2;80;Z\xfcrich", 1, nil},
+		"Latin-1 row":           {"ip,port,user,pass\n192.0.2.1,80,u,p\xe9\n192.0.2.2,80,u,p", 1, []int{2}},
 		"row":                   {"ip,port,user,pass\n192.0.2.1,80,u,p\ufffd\n192.0.2.2,80,u,p", 1, []int{2}},
 		"row of two lines":      {"ip,port,note,user,pass\n192.0.2.1,80,\"a\nb\",u,p\ufffd\n192.0.2.2,80,,u,p", 1, []int{2}},
 		"JSON item":             {"[{\"ip\":\"192.0.2.1:80\",\"user\":\"u\",\"pass\":\"p\ufffd\"},\"192.0.2.2:80:u:p\"]", 1, []int{1}},

@@ -89,12 +89,7 @@ func (r *Reader) addJSON(data []byte) (page Page, err error) {
 		return page, errors.New("has no array of proxies at the expected path; check source.items, and that the response is not an error")
 	}
 	page.Repeated = r.repeated(fmt.Append(nil, items))
-	// An escape can be half of a surrogate pair, which the decoder replaces.
-	mayBeUndecoded := bytes.ContainsFunc(data, textfile.IsUndecoded) || bytes.Contains(data, []byte(`\u`))
 	for i := 0; !page.Repeated && i < len(items) && r.advance(1); i++ {
-		if mayBeUndecoded && r.rejectUndecoded(fmt.Sprint(items[i])) {
-			continue
-		}
 		if keys != nil {
 			r.label = keyProtocol(keys[i])
 		}

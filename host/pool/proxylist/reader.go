@@ -114,7 +114,6 @@ func (r *Reader) advance(n int) bool {
 func (r *Reader) addLines(lines []string) {
 	for i := 0; i < len(lines) && r.advance(1); i++ {
 		if r.skipHeading(lines[i]) {
-			r.rejectUndecoded(lines[i]) // a header still names the other columns
 			continue
 		}
 		if r.header == nil || !strings.Contains(lines[i], r.header.delimiter) {
@@ -126,20 +125,14 @@ func (r *Reader) addLines(lines []string) {
 	}
 }
 
-// rejectUndecoded rejects the current line or item if its text is in another encoding, and
-// reports whether it did.
-func (r *Reader) rejectUndecoded(text string) bool {
-	err := textfile.Check(text)
-	if err != nil {
-		r.add(Entry{}, err)
-	}
-	return err != nil
-}
-
 // addLine reads a line that is not under a header row.
 func (r *Reader) addLine(raw string) {
+	if strings.ContainsRune(raw, 0) { // UTF-16 without a byte order mark
+		r.add(Entry{}, textfile.ErrEncoding)
+		return
+	}
 	line := textfile.StripComment(raw)
-	if r.rejectUndecoded(raw) || line == "" {
+	if line == "" {
 		return
 	}
 	proxies := r.splitProxies(line)
@@ -286,6 +279,8 @@ func (r *Reader) admit(e Entry) error {
 	switch login := !e.Credential.IsZero(); {
 	case login && !r.o.Inline:
 		return errCredentials
+	case textfile.Check(e.Credential.Username()+e.Credential.Password()) != nil: // comments and unused columns do no harm
+		return textfile.ErrEncoding
 	case login && e.Protocol == controlplanev1.Proxy_PROTOCOL_SOCKS5 && e.Credential.Password() == "":
 		return errors.New("has an empty password; SOCKS5 requires 1 to 255 bytes")
 	case !e.Expires.IsZero() && !e.Expires.After(r.o.Now):

@@ -128,16 +128,15 @@ func (r *Reader) addRow(lines []string) (extra int) {
 			extra = n
 		}
 	}
-	var e Entry
-	if err == nil {
-		e, err = r.parseRow(cells)
+	if err != nil {
+		r.add(Entry{}, err)
+		return 0
 	}
+	e, err := r.parseRow(cells)
 	if err != nil && extra > 0 { // a stray quotation mark must not hide the next rows
 		extra, err = 0, errQuote
 	}
-	if !r.rejectUndecoded(strings.Join(lines[:extra+1], "\n")) {
-		r.add(e, err)
-	}
+	r.add(e, err)
 	return extra
 }
 

@@ -136,11 +136,11 @@ func parseTokens(text []byte) (all []token, err error) {
 		refuse := func(format string, args ...any) {
 			wrong = append(wrong, fmt.Errorf("line %d: %s", i+1, fmt.Sprintf(format, args...)))
 		}
-		if err := textfile.Check(string(line)); err != nil {
+		s := textfile.StripComment(string(line))
+		if err := textfile.Check(s); err != nil {
 			refuse("%v", err)
 			continue
 		}
-		s := textfile.StripComment(string(line))
 		if s == "" {
 			continue
 		}
