@@ -95,7 +95,8 @@ func (m *Member) stage(ctx context.Context, manifest *donav1.PluginManifest, use
 // last, so a failure or crash leaves the previous version in place.
 func (m *Member) install(ctx context.Context, p *donav1.SignedPlugin, manifest *donav1.PluginManifest, old installation) error {
 	s, err := m.stage(ctx, manifest, func(*plugins.Candidate) {})
-	if m.lastTrial = (trialInput{}); err != nil {
+	m.lastTrial = trialInput{}
+	if err != nil {
 		return err
 	}
 	if old.plugin != nil && old.id != s.id { // this member missed a removal

@@ -34,7 +34,8 @@ func Evaluate(ctx context.Context, caller analysis.Caller, req *pluginv1.Evaluat
 	if err != nil {
 		m = analysis.Missing(q.Provider, err)
 	}
-	if m.Verdict == donav1.Verdict_VERDICT_PASS && m.HasValue && (q.HasMinValue || q.MaxValue != 0) && Margin(q, m.Value) < 0 {
+	bounded := m.HasValue && (q.HasMinValue || q.MaxValue != 0)
+	if m.Verdict == donav1.Verdict_VERDICT_PASS && bounded && Margin(q, m.Value) < 0 {
 		m.Verdict, m.Detail = donav1.Verdict_VERDICT_MISSING, "contradictory: a pass with a value out of bounds"
 	}
 	return &pluginv1.EvaluateReply{

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"os"
@@ -19,17 +18,23 @@ func (r lineRange) overlaps(other lineRange) bool {
 }
 
 var (
-	newName    = regexp.MustCompile(`(?m)^\+\+\+ b/([^\t\n]+)`)
-	hunkHeader = regexp.MustCompile(`(?m)^@@ -\S+ \+(\d+)(?:,(\d+))? @@`)
+	newName     = regexp.MustCompile(`(?m)^\+\+\+ b/([^\t\n]+)`)
+	hunks       = regexp.MustCompile(`(?m)^@@ -\S+ \+(\d+).*((?:\n[-+\\].*)*)`)
+	addedLine   = regexp.MustCompile(`(?m)^\+\t*(.*)`)
+	removedLine = regexp.MustCompile(`(?m)^-\t*(.*)`)
 )
 
 // changedLines returns the lines of each Go file in the working tree that were added or
-// changed after commit. Every line of an untracked file is new.
+// changed after commit, apart from those that only moved. Every line of an untracked file is new.
 func changedLines(dir, commit string) (map[string][]lineRange, error) {
 	diff, err := git(dir, "diff", "--no-color", "--no-ext-diff", "--dst-prefix=b/", "--find-renames",
 		"--unified=0", "--inter-hunk-context=0", commit, "--", "*.go")
 	if err != nil {
 		return nil, err
+	}
+	removed := map[string]bool{}
+	for _, line := range removedLine.FindAllStringSubmatch(diff, -1) {
+		removed[line[1]] = true
 	}
 	changes := map[string][]lineRange{}
 	for patch := range strings.SplitSeq(diff, "\ndiff --git ") {
@@ -37,17 +42,15 @@ func changedLines(dir, commit string) (map[string][]lineRange, error) {
 		if name == nil { // the file was deleted, or only renamed
 			continue
 		}
-		for _, hunk := range hunkHeader.FindAllStringSubmatch(patch, -1) {
+		for _, hunk := range hunks.FindAllStringSubmatch(patch, -1) {
 			first, err := strconv.Atoi(hunk[1])
 			if err != nil {
 				return nil, err
 			}
-			count, err := strconv.Atoi(cmp.Or(hunk[2], "1"))
-			if err != nil {
-				return nil, err
-			}
-			if count > 0 {
-				changes[name[1]] = append(changes[name[1]], lineRange{first, first + count - 1})
+			for i, line := range addedLine.FindAllStringSubmatch(hunk[2], -1) {
+				if !removed[line[1]] {
+					changes[name[1]] = append(changes[name[1]], lineRange{first + i, first + i})
+				}
 			}
 		}
 	}

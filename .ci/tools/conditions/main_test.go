@@ -78,10 +78,13 @@ func TestOnlyChangedLinesAreReported(t *testing.T) {
 	write("edited.go", long+"var y = 1\n")
 	write("shortened.go", "package p\nvar x = e && f && g && h\nvar y = 2\n")
 	write("old.go", "package moved\nvar z = i || j || k || l\n")
+	write("split.go", "package p\nvar v = 1\nvar w = m || n || o || p\n")
 	write("deleted.go", "package deleted\n")
 	run("add", ".")
 	run("commit", "-qm", "base")
 	write("module/committed_test.go", long)
+	write("split.go", "package p\nvar v = 1\n")
+	write("part.go", "package part\n\tvar w = m || n || o || p\nvar u = q || r || s || t\n")
 	run("mv", "old.go", "renamed.go")
 	run("rm", "-q", "deleted.go")
 	run("add", ".")
@@ -94,7 +97,8 @@ func TestOnlyChangedLinesAreReported(t *testing.T) {
 
 	got, err := lint(dir, "HEAD~")
 	must(t, err)
-	want := []string{"edited.go:3: " + longCondition, "module/committed_test.go:2: " + longCondition, "untracked.go:2: " + longCondition}
+	want := []string{"edited.go:3: " + longCondition, "module/committed_test.go:2: " + longCondition,
+		"part.go:3: " + longCondition, "untracked.go:2: " + longCondition}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}

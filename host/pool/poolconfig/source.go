@@ -162,7 +162,10 @@ func webURL(s string) error {
 func hostPattern(s string) error {
 	name, wild := strings.CutPrefix(s, "*.")
 	t, err := target.ParseHost(name)
-	if err != nil || t.Host() != name || wild && t.Addr.IsValid() || ingressrule.CheckHost(s) != nil && t.Name != "" {
+	wildAddress := wild && t.Addr.IsValid()
+	invalidName := t.Name != "" && ingressrule.CheckHost(s) != nil
+	canonical := err == nil && t.Host() == name
+	if !canonical || wildAddress || invalidName {
 		return fmt.Errorf("must be a hostname, IP address or *.suffix, got %s", limits.QuoteOrEmpty(s))
 	}
 	return nil

@@ -91,7 +91,8 @@ func formatBucketing(b *donav1.Bucketing) (text string) {
 func quote(word, special string) string {
 	quoted := strconv.Quote(word)
 	escaped := len(quoted) > len(word)+2+strings.Count(word, `\`)
-	if word == "" || escaped || strings.Contains(word, arrow) || strings.ContainsAny(word, ", ()[]{}"+OtherQuotes+special) {
+	isSyntax := strings.Contains(word, arrow) || strings.ContainsAny(word, ", ()[]{}"+OtherQuotes+special)
+	if word == "" || escaped || isSyntax {
 		return quoted
 	}
 	return word
