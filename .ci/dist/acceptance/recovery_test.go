@@ -87,7 +87,7 @@ func (r recovery) awaitEnd(t *testing.T, version string) {
 func (r recovery) repair(t *testing.T) {
 	const template = "/usr/lib/systemd/system/dona-run@.service"
 	r.sh(t, "dpkg --install dodona_*.deb; cp "+template+" current.service")
-	r.write(t, template, readFile(t, root+"/cmd/dona/internal/setup/testdata/dona-run-0.4.0.service"))
+	r.write(t, template, readFile(t, root+"/cmd/dona/internal/site/setup/testdata/dona-run-0.4.0.service"))
 	r.write(t, "/srv/web/v1/app.py", fragileApplication)
 	r.write(t, "/etc/systemd/system/web@.service.d/quick.conf", "[Unit]\nStartLimitIntervalSec=0\n[Service]\nRestartSec=100ms\n")
 	r.sh(t, "dona setup web --listen 127.0.0.1:8080 --health /up --start v1 -- python3 app.py")
