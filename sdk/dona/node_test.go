@@ -80,7 +80,7 @@ func operators(t *testing.T) (rules []rule, want []string) {
 		Node     string // refuses = a pattern that it does not follow
 		Cases    []json.RawMessage
 	}
-	read(t, "match/testdata/operators.json", &table)
+	read(t, "../../internal/routing/match/testdata/operators.json", &table)
 	for _, g := range table {
 		r := rule{Values: g.Values, Cases: g.Cases}
 		op, known := donav1.TargetingRule_Operator_value["OPERATOR_"+g.Operator]
@@ -192,7 +192,7 @@ func TestNodeAgrees(t *testing.T) {
 		Unit, Flag string
 		Bucket     uint32
 	}
-	read(t, "bucket/testdata/buckets.json", &vectors)
+	read(t, "../../internal/routing/bucket/testdata/buckets.json", &vectors)
 	for _, v := range vectors {
 		ask(v.Unit, v.Flag, v.Bucket)
 	}
