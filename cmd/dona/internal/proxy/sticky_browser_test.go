@@ -132,12 +132,15 @@ func TestStickyInChromium(t *testing.T) {
 				w.WriteHeader(http.StatusNotFound)
 			case strings.HasSuffix(r.URL.Path, ".css"):
 				w.Header().Set("Content-Type", "text/css")
+				fmt.Fprint(w, "p {}")
 			case r.Header.Get("Sec-Fetch-Mode") != "":
 				withMetadata.Add(1)
 				w.Header().Set("Content-Type", "text/javascript")
+				fmt.Fprint(w, "0")
 			default:
 				without.Add(1)
 				w.Header().Set("Content-Type", "text/javascript")
+				fmt.Fprint(w, "0")
 			}
 		}
 	})
