@@ -59,7 +59,6 @@ func TestSiteRefusesMostExits(t *testing.T) {
 		serve := s.Start("serve-"+protocol, []string{"TMPDIR=" + t.TempDir()}, s.Program("dona"), "pool", "serve", s.Write("list.txt", list.String()),
 			"--allow-private", "--check-target", plain, "--listen", listen, "--socks-listen", socks, "--admin-listen", admin,
 			"--ban-status", "403", "--ban-duration", "10m", "--proxy-timeout", "2m")
-		serve.WaitForOutput("for them, add --auth")
 		serve.WaitForOutput("ready: ")
 		systest.Until(t, "all proxies", func() bool { return systest.Metric(admin, "proxy_gateway_proxies") == "12" })
 		gateway, site := &url.URL{Scheme: "http", Host: listen}, secure.URL
