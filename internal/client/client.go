@@ -91,7 +91,7 @@ func Dial(ctx context.Context, target string, o *Options) (*Client, error) {
 	for _, a := range addresses {
 		h, err := connect(a, o)
 		if err != nil {
-			c.releaseHosts()
+			_ = c.releaseHosts()
 			return nil, fmt.Errorf("dial %s: %w", a, err)
 		}
 		h.place = len(c.hosts)

@@ -369,7 +369,7 @@ func (r *Registration) stream(ctx context.Context, h *host, accepted func()) err
 	}()
 	defer func() {
 		cancel(nil)
-		<-ended
+		<-ended //nolint:errcheck // this only waits for the goroutine
 	}()
 	tick := time.NewTimer(backoff.Aligned(every))
 	defer tick.Stop()

@@ -36,7 +36,7 @@ func startHost(t *testing.T) *scriptedHost {
 	h := &scriptedHost{address: listener.Addr().String(), frames: make(chan *donav1.ConfigSnapshot, 1)}
 	server := grpc.NewServer()
 	donav1.RegisterControlPlaneServer(server, h)
-	go server.Serve(listener)
+	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(server.Stop)
 	return h
 }
