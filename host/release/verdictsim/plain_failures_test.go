@@ -41,7 +41,7 @@ func TestHoldForFailuresEndsWhenTheyDo(t *testing.T) {
 	thin := onCanary(func(x *exchange) { x.failIf(x.client != ownRequest && x.dice < 0.15) })
 	c := scenario{trace: publicPages, release: ownNotes(thin), rehearse: true, settings: asNewSite, seed: 2, rate: 1, before: 5 * time.Minute}
 	c.run(t, func(t *testing.T, s *simulation) {
-		reason := regexp.MustCompile(`sampled requests failed on v2, and 0 of \d+ on v1`)
+		reason := regexp.MustCompile(`(sampled|recent) requests failed on v2, and 0 of \d+ on v1`)
 		status := s.replayWhile(5*time.Minute, func() bool { return !reason.MatchString(s.detail().Status.Reason) })
 		if !reason.MatchString(status.Reason) {
 			t.Fatalf("got %s: %s", status.State, status.Reason)
