@@ -9,6 +9,7 @@ import (
 
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/trial"
+	"github.com/dodona-project/dodona/plugins/trial/replay"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -34,7 +35,7 @@ func Replay(ctx context.Context, t Target, q *donav1.AnalysisQuery, records *plu
 	}
 	evaluate := trial.Replayer(ctx, s)
 	for _, record := range records.GetRollouts() {
-		results = append(results, trial.ReplayRollout(record, q, evaluate))
+		results = append(results, replay.Rollout(record, q, evaluate))
 	}
 	return results, ctx.Err()
 }

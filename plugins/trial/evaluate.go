@@ -18,6 +18,7 @@ import (
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/analysis"
 	"github.com/dodona-project/dodona/plugins/probe"
+	"github.com/dodona-project/dodona/plugins/trial/replay"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -35,7 +36,7 @@ func Evaluate(ctx context.Context, caller analysis.Caller, req *pluginv1.Evaluat
 		m = analysis.Missing(q.Provider, err)
 	}
 	bounded := m.HasValue && (q.HasMinValue || q.MaxValue != 0)
-	if m.Verdict == donav1.Verdict_VERDICT_PASS && bounded && Margin(q, m.Value) < 0 {
+	if m.Verdict == donav1.Verdict_VERDICT_PASS && bounded && replay.Margin(q, m.Value) < 0 {
 		m.Verdict, m.Detail = donav1.Verdict_VERDICT_MISSING, "contradictory: a pass with a value out of bounds"
 	}
 	return &pluginv1.EvaluateReply{
@@ -67,7 +68,7 @@ func CheckReplayable(caller analysis.Caller, q *donav1.AnalysisQuery) error {
 const maxReplayFailures = 3
 
 // Replayer returns a function that evaluates the steps of one check. It is safe for concurrent use.
-func Replayer(ctx context.Context, caller analysis.Caller) ReplayFunc {
+func Replayer(ctx context.Context, caller analysis.Caller) replay.Func {
 	var failures atomic.Int32
 	var stopped atomic.Pointer[string]
 	return func(step *pluginv1.StepRecord) (*pluginv1.EvaluateReply, error) {
@@ -85,6 +86,6 @@ func Replayer(ctx context.Context, caller analysis.Caller) ReplayFunc {
 		if reply.InvalidQuery {
 			return nil, errors.New(reply.Detail)
 		}
-		return nil, fmt.Errorf("%w: %s", ErrCheck, reply.Detail)
+		return nil, fmt.Errorf("%w: %s", replay.ErrCheck, reply.Detail)
 	}
 }

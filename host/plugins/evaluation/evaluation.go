@@ -29,6 +29,7 @@ import (
 	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/trial"
+	"github.com/dodona-project/dodona/plugins/trial/replay"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -247,7 +248,7 @@ func (o *operation) addReplay(ctx context.Context, service string, q *donav1.Ana
 	} else {
 		evaluate := trial.Replayer(ctx, o.Plugins)
 		for _, record := range records.Rollouts {
-			o.calls = append(o.calls, func() *donav1.CheckEvaluation { return trial.ReplayRollout(record, q, evaluate) })
+			o.calls = append(o.calls, func() *donav1.CheckEvaluation { return replay.Rollout(record, q, evaluate) })
 		}
 	}
 	return nil

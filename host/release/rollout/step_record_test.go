@@ -8,7 +8,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/release/rollout"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/plugins/trial"
+	"github.com/dodona-project/dodona/plugins/trial/replay"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -30,7 +30,7 @@ func TestRecordKeepsASpikeBetweenTransitions(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				r := trial.ReplayRollout(records.Rollouts[0], &donav1.AnalysisQuery{Name: "latency", MaxValue: limit}, trial.Threshold)
+				r := replay.Rollout(records.Rollouts[0], &donav1.AnalysisQuery{Name: "latency", MaxValue: limit}, replay.Threshold)
 				if got := fmt.Sprintln(r.Outcome, r.Verdict, r.Step, r.Detail); !strings.Contains(got, want) {
 					t.Errorf("limit %v: got %q, want %q", limit, got, want)
 				}
@@ -63,7 +63,7 @@ func TestRecordOmitsValuesThatWereTooEarly(t *testing.T) {
 			}
 			for limit, want := range map[float64]string{50: "STATE_PROMOTED VERDICT_PASS", 150: "VERDICT_BREACH"} {
 				bound := &donav1.AnalysisQuery{Name: q.Name, NoMaxValue: true, HasMinValue: true, MinValue: limit}
-				r := trial.ReplayRollout(records.Rollouts[0], bound, trial.Threshold)
+				r := replay.Rollout(records.Rollouts[0], bound, replay.Threshold)
 				if got := fmt.Sprintln(r.Outcome, r.Verdict, r.Detail); !strings.Contains(got, want) {
 					t.Errorf("min %v: got %q, want %q", limit, got, want)
 				}

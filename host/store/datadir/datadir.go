@@ -9,8 +9,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
-	"syscall"
 	"time"
 
 	"github.com/dodona-project/dodona/host/store"
@@ -59,19 +57,6 @@ func CheckFile(path string) error {
 		return refuse("%s has mode %04o but must be accessible only to its owner: chmod 600 %s", path, mode, path)
 	}
 	return nil
-}
-
-// groupVolume reports whether dir is set up as Kubernetes does for fsGroup: setgid, not
-// world-writable, and owned by a group of this process that also owns entry. The
-// kubelet restores group access at every mount, so chmod would not help.
-func groupVolume(dir string, entry fs.FileInfo) bool {
-	info, err := os.Stat(dir)
-	if err != nil || info.Mode()&fs.ModeSetgid == 0 || info.Mode().Perm()&0o072 != 0o070 {
-		return false
-	}
-	gid := info.Sys().(*syscall.Stat_t).Gid
-	groups, _ := os.Getgroups()
-	return entry.Sys().(*syscall.Stat_t).Gid == gid && slices.Contains(append(groups, os.Getegid()), int(gid))
 }
 
 // WriteFile replaces a file of the host's own, which only its owner may read, as one

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dodona-project/dodona/plugins/trial"
+	"github.com/dodona-project/dodona/plugins/trial/replay"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -31,7 +31,7 @@ func evaluatedVerdict(r *donav1.CheckEvaluation) string {
 	switch {
 	case r.Verdict != donav1.Verdict_VERDICT_UNSPECIFIED:
 		return Verdict(r.Verdict)
-	case strings.HasPrefix(r.Detail, trial.ErrCheck.Error()):
+	case strings.HasPrefix(r.Detail, replay.ErrCheck.Error()):
 		return "ERROR"
 	}
 	return "SKIPPED"

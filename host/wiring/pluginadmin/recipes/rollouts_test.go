@@ -21,6 +21,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
 	"github.com/dodona-project/dodona/plugins/trial"
+	"github.com/dodona-project/dodona/plugins/trial/replay"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -111,11 +112,11 @@ func (r recipe) rollOut(app *application) {
 	records, err := checks.Records(t.Context(), "bad")
 	must(t, err)
 	record := records.Rollouts[0]
-	if got := trial.ReplayRollout(record, r.query, trial.Replayer(t.Context(), r.plugins)); got.Verdict != donav1.Verdict_VERDICT_BREACH {
+	if got := replay.Rollout(record, r.query, trial.Replayer(t.Context(), r.plugins)); got.Verdict != donav1.Verdict_VERDICT_BREACH {
 		t.Errorf("replay: %v", got)
 	}
 	record.Steps[0].Request.ReplayUntil = timestamppb.New(app.began.Load().Add(20 * time.Second))
-	if got := trial.ReplayRollout(record, r.query, trial.Replayer(t.Context(), r.plugins)); got.Verdict != donav1.Verdict_VERDICT_PASS {
+	if got := replay.Rollout(record, r.query, trial.Replayer(t.Context(), r.plugins)); got.Verdict != donav1.Verdict_VERDICT_PASS {
 		t.Errorf("replay of the time before the fault: %v", got)
 	}
 }

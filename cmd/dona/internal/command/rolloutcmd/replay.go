@@ -12,7 +12,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp/idlist"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/internal/spec/limits"
-	"github.com/dodona-project/dodona/plugins/trial"
+	"github.com/dodona-project/dodona/plugins/trial/replay"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -131,7 +131,7 @@ func replayThreshold(q *donav1.AnalysisQuery, records *pluginv1.RolloutRecords) 
 	measured := false
 	for _, record := range records.Rollouts {
 		measured = measured || slices.ContainsFunc(record.Steps, func(s *pluginv1.StepRecord) bool { return s.Values[q.Name] != nil })
-		results = append(results, trial.ReplayRollout(record, q, trial.Threshold))
+		results = append(results, replay.Rollout(record, q, replay.Threshold))
 	}
 	if !measured {
 		return nil, errors.New("no past rollout has its values; define it with --query or --provider")

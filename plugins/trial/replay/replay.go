@@ -1,4 +1,6 @@
-package trial
+// Package replay evaluates a check for the recorded steps of past rollouts. The host uses it
+// with its plugins, and the CLI with a local plugin or with the values that were measured.
+package replay
 
 import (
 	"cmp"
@@ -14,9 +16,6 @@ import (
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
 
-// This file evaluates a check for the recorded steps of past rollouts. The host uses it
-// with its plugins, and the CLI with a local plugin or with the values that were measured.
-
 const (
 	pass    = donav1.Verdict_VERDICT_PASS
 	breach  = donav1.Verdict_VERDICT_BREACH
@@ -26,13 +25,13 @@ const (
 // ErrCheck wraps an error of the plugin or its backend. It starts the detail of such a result.
 var ErrCheck = errors.New("the check returned an error")
 
-// A ReplayFunc evaluates a step, whose request has the expanded query and the plugin's state. It
+// A Func evaluates a step, whose request has the expanded query and the plugin's state. It
 // returns the reply as a host interprets it, or the reason why the step cannot be replayed.
-type ReplayFunc func(step *pluginv1.StepRecord) (*pluginv1.EvaluateReply, error)
+type Func func(step *pluginv1.StepRecord) (*pluginv1.EvaluateReply, error)
 
-// ReplayRollout returns a check's verdict on one rollout: the first breach, or else the first step
+// Rollout returns a check's verdict on one rollout: the first breach, or else the first step
 // without a result, or else the passing step that came closest to a bound.
-func ReplayRollout(record *pluginv1.RolloutRecord, q *donav1.AnalysisQuery, evaluate ReplayFunc) *donav1.CheckEvaluation {
+func Rollout(record *pluginv1.RolloutRecord, q *donav1.AnalysisQuery, evaluate Func) *donav1.CheckEvaluation {
 	result := &donav1.CheckEvaluation{Name: q.Name, Advisory: q.Advisory, RolloutId: record.Id, CanaryVariant: record.CanaryVariant, Outcome: record.Outcome}
 	reply, req, err := decisiveStep(record, q, evaluate)
 	if errors.Is(err, ErrCheck) {
@@ -50,7 +49,7 @@ func ReplayRollout(record *pluginv1.RolloutRecord, q *donav1.AnalysisQuery, eval
 	return result
 }
 
-func decisiveStep(record *pluginv1.RolloutRecord, q *donav1.AnalysisQuery, evaluate ReplayFunc) (worst *pluginv1.EvaluateReply, at *pluginv1.EvaluateRequest, err error) {
+func decisiveStep(record *pluginv1.RolloutRecord, q *donav1.AnalysisQuery, evaluate Func) (worst *pluginv1.EvaluateReply, at *pluginv1.EvaluateRequest, err error) {
 	var state []byte
 	var began time.Time
 	for _, step := range record.Steps {
