@@ -123,20 +123,23 @@ func TestNewVariantsAreHeld(t *testing.T) {
 
 func TestHeldVariantAsLastResort(t *testing.T) {
 	for steps, want := range map[string]string{
-		"up a, up b, fail a":                     "a",
-		"up a, up b, eject a":                    "a",
-		"up a, up b, silent a":                   "a",
-		"up a, up b, restart a":                  "",
-		"up a, up b, leave a":                    "b",
-		"up a, up b, drain a":                    "b",
-		"pods a, pods b, terminate a":            "b",
-		"up a, up b, rolling b, fail a":          "b",
-		"up b, up a, weights a, fail a":          "b", // b has served
-		"up a, up b, leave a, restart a":         "",
-		"up a, up b, fail a, silent a, steal a":  "b",
-		"up a, up b, fail a, leave a, up a":      "a",
-		"up a, up b, quarantine a, restart a":    "b",
-		"up a, up b, weights standby, restart a": "b",
+		"up a, up b, fail a":                              "a",
+		"up a, up b, eject a":                             "a",
+		"up a, up b, silent a":                            "a",
+		"run a, weights a, reconnect b, restart a":        "b", // as after restoring a backup from before b
+		"run a, weights a, run b, reconnect b, restart a": "",
+		"run a, weights a, reconnect b":                   "a",
+		"up a, up b, restart a":                           "",
+		"up a, up b, leave a":                             "b",
+		"up a, up b, drain a":                             "b",
+		"pods a, pods b, terminate a":                     "b",
+		"up a, up b, rolling b, fail a":                   "b",
+		"up b, up a, weights a, fail a":                   "b", // b has served
+		"up a, up b, leave a, restart a":                  "",
+		"up a, up b, fail a, silent a, steal a":           "b",
+		"up a, up b, fail a, leave a, up a":               "a",
+		"up a, up b, quarantine a, restart a":             "b",
+		"up a, up b, weights standby, restart a":          "b",
 	} {
 		t.Run(steps, func(t *testing.T) {
 			w := newWorld(t)

@@ -105,10 +105,11 @@ func retiredVariants(history *statev1.VariantHistory) (variants []string) {
 }
 
 // trustedVariants lists those that may be a last resort while the variants with weight are registered:
-// they have had all traffic, or belong to a rolling update.
+// they have had all traffic, or belong to a rolling update. The store has lost the record of a reconnected
+// one, which may have replaced the variants of an old backup long ago.
 func trustedVariants(history *statev1.VariantHistory) (variants []string) {
 	for _, v := range history.Variants {
-		if v.Outcome == donav1.VariantStatus_OUTCOME_PROMOTED || v.Rolling {
+		if v.Outcome == donav1.VariantStatus_OUTCOME_PROMOTED || v.Rolling || v.Reconnected {
 			variants = append(variants, v.Variant)
 		}
 	}
