@@ -148,7 +148,8 @@ func (in *Input) unansweredCalls() (Check, bool) {
 	}
 
 	stable := w.abandoned(in.baseline()).Plus(allBad(stableOverdue))
-	holding := in.excusingColdStart(w, !cold && in.Step == 0)
+	hasWarmedUp := !cold && in.Step == 0
+	holding := in.excusingColdStart(w, hasWarmedUp)
 	step := in.unansweredInStep(holding, w.overdue).Canary.Plus(holding.abandoned(t.Late.Canary))
 	if in.isolated(w, step) {
 		step.Bad = 0
@@ -157,7 +158,11 @@ func (in *Input) unansweredCalls() (Check, bool) {
 	if stableOverdue == 0 {
 		recent = recent.Plus(waitingBetween(t.CanaryOpen, w.overdue, w.hung))
 	}
-	for _, canary := range []callstats.Rate{step, recent} {
+	periods := []callstats.Rate{step, recent}
+	if holding != w { // the step's count omits the calls that ended soon, and three seconds may have too few
+		periods = append(periods, w.abandoned(t.Last10.Canary))
+	}
+	for _, canary := range periods {
 		if canary.Value() > max(stable.Value()+limit, 2*stable.Value()) {
 			isClear := step.Surprise(stable.Value()+limit) > clearSurprise
 			noControl := in.starvesStable() && !in.Fleet.StableDown
