@@ -114,7 +114,7 @@ func TestTheEndpointWithTheFailuresIsNamed(t *testing.T) {
 		fails func(*exchange) bool
 		named bool
 	}{
-		"one of three": {func(x *exchange) bool { return x.region == port && x.dice < 0.3 }, true},
+		"one of three": {func(x *exchange) bool { return x.region == port && x.dice < 0.1 }, true},
 		"all three":    {func(x *exchange) bool { return x.dice < 0.1 }, false},
 	} {
 		t.Run(name, func(t *testing.T) {

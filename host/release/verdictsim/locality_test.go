@@ -42,7 +42,7 @@ var distantCanaries = map[string]*layout{
 func atADistance(r release) release {
 	respond := r.respond
 	r.respond = func(x *exchange) {
-		x.latency = min(x.latency, 500*time.Millisecond) // the trace's outliers can hold a step in any region
+		x.latency = min(x.latency, 100*time.Millisecond) // the trace's outliers can hold a step in any region
 		if respond != nil {
 			respond(x)
 		}
