@@ -89,6 +89,7 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 	next := &statev1.EndpointState{
 		Endpoint: &donav1.Endpoint{
 			Id: beat.EndpointId, Address: beat.Address, Variant: beat.Variant, Region: beat.Region, Zone: beat.Zone,
+			Mtls: beat.Mtls,
 		},
 		Labels:       beat.Labels,
 		Capacity:     beat.Capacity,
@@ -101,9 +102,14 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 		Stopped:      from.stopped,
 		ReleaseId:    beat.ReleaseId,
 		Failure:      beat.Failure,
+
+		Tcp:            beat.Tcp,
+		ExposedAddress: beat.ExposedAddress,
 	}
 	same := version != 0 && !damaged && old.Endpoint.Address == beat.Address && old.Endpoint.Variant == beat.Variant &&
 		old.Endpoint.Region == beat.Region && old.Endpoint.Zone == beat.Zone && maps.Equal(old.Labels, beat.Labels)
+	sameConnections := old.Endpoint.GetMtls() == beat.Mtls && old.Tcp == beat.Tcp && old.ExposedAddress == beat.ExposedAddress
+	same = same && sameConnections
 	if same {
 		next.RegisteredMs = old.RegisteredMs
 		next.Endpoint.LbWeight = old.Endpoint.LbWeight

@@ -30,6 +30,9 @@ type OwnEndpoint struct {
 	ExplorePages   uint32
 	Inspect        *bool
 	UncaughtErrors func() *donav1.ErrorCounts
+	MTLS           bool
+	TCP            bool
+	ExposedAddress string
 }
 
 func (e *OwnEndpoint) check() error {

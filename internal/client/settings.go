@@ -19,6 +19,7 @@ type Settings struct {
 	Preview         *donav1.PreviewTarget     // nil = no rollout is running
 	Watch           *donav1.RouteWatch        // nil = nothing is sampled or inspected
 	Weights         []*donav1.VariantWeight
+	Connection      *donav1.ConnectionRules // may be nil
 }
 
 // TrafficSplit describes which variants can respond to a request.
@@ -56,6 +57,7 @@ func newSettings(config *donav1.ConfigSnapshot, p *decide.Program) *Settings {
 		Preview:         config.Preview,
 		Watch:           config.RouteWatch,
 		Weights:         config.Weights,
+		Connection:      config.Connection,
 		HashesAttribute: config.GetPlan().GetHash().GetSource() == donav1.HashPolicy_SOURCE_ATTRIBUTE,
 		Split:           sync.OnceValue(func() *TrafficSplit { return splitOf(config, p) }),
 	}

@@ -274,7 +274,7 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 		full := withLastResort(have.Config(), f.GetLastResort())
 		full.UpstreamTimeoutMs, full.Rehearsal = f.GetUpstreamTimeoutMs(), f.GetRehearsal()
 		full.Preview, full.RouteWatch = f.GetPreview(), f.GetRouteWatch()
-		full.CallerRegion = f.GetCallerRegion()
+		full.CallerRegion, full.Connection = f.GetCallerRegion(), f.GetConnection()
 		if newlyExempt {
 			full.Boundaries = f.GetBoundaries()
 		}
@@ -327,7 +327,8 @@ func hasRules(s *donav1.ConfigSnapshot) bool {
 }
 
 func sameRules(a, b *donav1.ConfigSnapshot) bool {
-	return proto.Equal(a.GetBoundaries(), b.GetBoundaries()) && proto.Equal(a.GetResidency(), b.GetResidency())
+	sameRegions := proto.Equal(a.GetBoundaries(), b.GetBoundaries()) && proto.Equal(a.GetResidency(), b.GetResidency())
+	return sameRegions && proto.Equal(a.GetConnection(), b.GetConnection())
 }
 
 // sameOutsideChecksum compares the fields in which hosts of different releases can disagree
@@ -336,7 +337,8 @@ func sameOutsideChecksum(a, b *donav1.ConfigSnapshot) bool {
 	sameForIngress := a.GetUpstreamTimeoutMs() == b.GetUpstreamTimeoutMs() && proto.Equal(a.GetRehearsal(), b.GetRehearsal())
 	sameForRollout := proto.Equal(a.GetPreview(), b.GetPreview()) && proto.Equal(a.GetRouteWatch(), b.GetRouteWatch())
 	sameChoice := a.GetCallerRegion() == b.GetCallerRegion() && proto.Equal(a.GetLastResort(), b.GetLastResort())
-	return sameForIngress && sameForRollout && sameChoice
+	sameRouting := sameChoice && proto.Equal(a.GetConnection(), b.GetConnection())
+	return sameForIngress && sameForRollout && sameRouting
 }
 
 // compile prepares a snapshot for this caller. Only the watch calls it.

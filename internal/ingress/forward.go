@@ -80,8 +80,20 @@ func (n notifying) OnCancel(f func()) { n.Context.(hop.CancelNotifier).OnCancel(
 // traced recognizes the private context key of package httptrace.
 var traced = httptrace.WithClientTrace(context.Background(), &httptrace.ClientTrace{})
 
+type inboundHeaderKey struct{}
+
+// InboundHeader returns the header of the request that an Ingress is forwarding with ctx, or nil.
+// It must not be modified or kept.
+func InboundHeader(ctx context.Context) http.Header {
+	header, _ := ctx.Value(inboundHeaderKey{}).(http.Header)
+	return header
+}
+
 // Value creates the trace for informational responses only if a transport looks for it.
 func (x *forwarding) Value(key any) any {
+	if key == (inboundHeaderKey{}) {
+		return x.proxied.In.Header
+	}
 	if traced.Value(key) == nil {
 		return x.Context.Value(key)
 	}

@@ -50,6 +50,16 @@ type OwnEndpoint struct {
 	// UncaughtErrors is optional, and is called for each heartbeat. It returns the same message until
 	// the counts change, and must not modify one that it has returned.
 	UncaughtErrors func() *donav1.ErrorCounts
+
+	// MTLS advertises that the endpoint accepts mTLS, so that callers with an identity use it.
+	MTLS bool
+
+	// TCP declares a TCP service, such as a database. Only one of its endpoints gets connections.
+	TCP bool
+
+	// ExposedAddress is where other machines can reach the application without mTLS, if anywhere.
+	// The status and the auditor's page report it.
+	ExposedAddress string
 }
 
 // Registration keeps an endpoint registered until it is closed. It sends heartbeats at the

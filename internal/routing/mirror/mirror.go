@@ -111,7 +111,7 @@ func (s *Snapshot) Apply(f *donav1.ConfigSnapshot) (*Snapshot, error) {
 		Service: old.GetService(), Version: f.GetVersion(), Checksum: f.GetChecksum(), Form: donav1.ConfigSnapshot_FORM_FULL,
 		Weights: old.GetWeights(), Residency: old.GetResidency(), Plan: old.GetPlan(), QuarantinedVariants: old.GetQuarantinedVariants(),
 		UpstreamTimeoutMs: f.GetUpstreamTimeoutMs(), Rehearsal: f.GetRehearsal(), Preview: f.GetPreview(), RouteWatch: f.GetRouteWatch(),
-		Boundaries: old.GetBoundaries(), CallerRegion: f.GetCallerRegion(),
+		Boundaries: old.GetBoundaries(), CallerRegion: f.GetCallerRegion(), Connection: f.GetConnection(),
 	}
 	if next.LastResort = f.GetLastResort(); next.LastResort.GetUnchanged() {
 		next.LastResort = old.GetLastResort()

@@ -466,7 +466,7 @@ func (x LastResortEndpoint_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LastResortEndpoint_Cause.Descriptor instead.
 func (LastResortEndpoint_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{12, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{13, 0}
 }
 
 // 0 to 14 are the operators of TargetingRule.
@@ -570,7 +570,7 @@ func (x Condition_Operator) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Condition_Operator.Descriptor instead.
 func (Condition_Operator) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{21, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{22, 0}
 }
 
 type TargetingRule_Operator int32
@@ -655,7 +655,7 @@ func (x TargetingRule_Operator) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TargetingRule_Operator.Descriptor instead.
 func (TargetingRule_Operator) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{24, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{25, 0}
 }
 
 type CallAccount_State int32
@@ -708,7 +708,7 @@ func (x CallAccount_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CallAccount_State.Descriptor instead.
 func (CallAccount_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{28, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29, 0}
 }
 
 type AuditEvent_Decision int32
@@ -757,7 +757,7 @@ func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AuditEvent_Decision.Descriptor instead.
 func (AuditEvent_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43, 0}
 }
 
 type AnalysisQuery_When int32
@@ -806,7 +806,7 @@ func (x AnalysisQuery_When) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AnalysisQuery_When.Descriptor instead.
 func (AnalysisQuery_When) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49, 0}
 }
 
 type ControlRolloutRequest_Action int32
@@ -883,7 +883,7 @@ func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlRolloutRequest_Action.Descriptor instead.
 func (ControlRolloutRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 0}
 }
 
 type Alert_Kind int32
@@ -977,7 +977,7 @@ func (x Alert_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Alert_Kind.Descriptor instead.
 func (Alert_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 0}
 }
 
 // Treat an unknown value like CAUSE_OTHER. A deferred rollback or abort keeps its cause.
@@ -1051,7 +1051,7 @@ func (x RolloutStatus_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_Cause.Descriptor instead.
 func (RolloutStatus_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 0}
 }
 
 type RolloutStatus_State int32
@@ -1118,7 +1118,7 @@ func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_State.Descriptor instead.
 func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 1}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 1}
 }
 
 type ReleaseSummary_Level int32
@@ -1173,7 +1173,7 @@ func (x ReleaseSummary_Level) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReleaseSummary_Level.Descriptor instead.
 func (ReleaseSummary_Level) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 0}
 }
 
 // The comments name the ControlRolloutRequest that has the same effect as the command.
@@ -1241,7 +1241,7 @@ func (x ReleaseSummary_Action_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReleaseSummary_Action_Kind.Descriptor instead.
 func (ReleaseSummary_Action_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 1, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 1, 0}
 }
 
 type AfterPromotionStatus_State int32
@@ -1305,7 +1305,7 @@ func (x AfterPromotionStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AfterPromotionStatus_State.Descriptor instead.
 func (AfterPromotionStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55, 0}
 }
 
 // Treat an unknown value like CAUSE_OTHER.
@@ -1376,7 +1376,7 @@ func (x AnalysisResult_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AnalysisResult_Cause.Descriptor instead.
 func (AnalysisResult_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56, 0}
 }
 
 type StartDeploymentRequest_Strategy int32
@@ -1428,7 +1428,7 @@ func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StartDeploymentRequest_Strategy.Descriptor instead.
 func (StartDeploymentRequest_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{61, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{62, 0}
 }
 
 type Deployment_State int32
@@ -1486,7 +1486,7 @@ func (x Deployment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Deployment_State.Descriptor instead.
 func (Deployment_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{62, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{63, 0}
 }
 
 type EndpointHealth_State int32
@@ -1538,7 +1538,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{73, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{74, 0}
 }
 
 type ShapeObservation_Result int32
@@ -1590,7 +1590,7 @@ func (x ShapeObservation_Result) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ShapeObservation_Result.Descriptor instead.
 func (ShapeObservation_Result) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{101, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{102, 0}
 }
 
 type Empty struct {
@@ -1673,9 +1673,21 @@ type EndpointHeartbeat struct {
 	// The service's StartRolloutRequest.inspect, unless its settings have one.
 	Inspect *bool `protobuf:"varint,24,opt,name=inspect,proto3,oneof" json:"inspect,omitempty"`
 	// Set if the application's output is read. A later message may omit it while it is unchanged.
-	Errors        *ErrorCounts `protobuf:"bytes,25,opt,name=errors,proto3" json:"errors,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Errors *ErrorCounts `protobuf:"bytes,25,opt,name=errors,proto3" json:"errors,omitempty"`
+	// The endpoint accepts mTLS, and presents the service's SVID. Fixed by the first message.
+	Mtls bool `protobuf:"varint,26,opt,name=mtls,proto3" json:"mtls,omitempty"`
+	// With mtls: its own configuration also accepts plaintext, so the service counts as serving plaintext.
+	AllowsPlaintext bool `protobuf:"varint,27,opt,name=allows_plaintext,json=allowsPlaintext,proto3" json:"allows_plaintext,omitempty"`
+	// The endpoint serves a TCP protocol that Dodona does not interpret. Fixed by the first message.
+	Tcp bool `protobuf:"varint,28,opt,name=tcp,proto3" json:"tcp,omitempty"`
+	// With mtls: a HOST:PORT at which other machines can reach the application without mTLS. Fixed by
+	// the first message.
+	ExposedAddress string `protobuf:"bytes,29,opt,name=exposed_address,json=exposedAddress,proto3" json:"exposed_address,omitempty"`
+	// With mtls: the IP addresses of the callers that it has served without mTLS in the last minute, or
+	// that still have such a connection. Sorted, and at most 32.
+	PlaintextCallers []string `protobuf:"bytes,30,rep,name=plaintext_callers,json=plaintextCallers,proto3" json:"plaintext_callers,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *EndpointHeartbeat) Reset() {
@@ -1879,6 +1891,41 @@ func (x *EndpointHeartbeat) GetInspect() bool {
 func (x *EndpointHeartbeat) GetErrors() *ErrorCounts {
 	if x != nil {
 		return x.Errors
+	}
+	return nil
+}
+
+func (x *EndpointHeartbeat) GetMtls() bool {
+	if x != nil {
+		return x.Mtls
+	}
+	return false
+}
+
+func (x *EndpointHeartbeat) GetAllowsPlaintext() bool {
+	if x != nil {
+		return x.AllowsPlaintext
+	}
+	return false
+}
+
+func (x *EndpointHeartbeat) GetTcp() bool {
+	if x != nil {
+		return x.Tcp
+	}
+	return false
+}
+
+func (x *EndpointHeartbeat) GetExposedAddress() string {
+	if x != nil {
+		return x.ExposedAddress
+	}
+	return ""
+}
+
+func (x *EndpointHeartbeat) GetPlaintextCallers() []string {
+	if x != nil {
+		return x.PlaintextCallers
 	}
 	return nil
 }
@@ -2347,7 +2394,10 @@ type ConfigSnapshot struct {
 	// The region in which the host has placed this caller, for Plan.region_plans. Outside checksum
 	// format 1, and safe to ignore. In a frame of any form it replaces the client's current value;
 	// absent = the region that the caller declared.
-	CallerRegion  string `protobuf:"bytes,25,opt,name=caller_region,json=callerRegion,proto3" json:"caller_region,omitempty"`
+	CallerRegion string `protobuf:"bytes,25,opt,name=caller_region,json=callerRegion,proto3" json:"caller_region,omitempty"`
+	// Outside checksum format 1. In a frame of any form it replaces the client's current value;
+	// absent = all of its fields are unset.
+	Connection    *ConnectionRules `protobuf:"bytes,26,opt,name=connection,proto3" json:"connection,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2536,6 +2586,76 @@ func (x *ConfigSnapshot) GetCallerRegion() string {
 	return ""
 }
 
+func (x *ConfigSnapshot) GetConnection() *ConnectionRules {
+	if x != nil {
+		return x.Connection
+	}
+	return nil
+}
+
+// How callers connect to a service.
+type ConnectionRules struct {
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	MtlsRequired bool                   `protobuf:"varint,1,opt,name=mtls_required,json=mtlsRequired,proto3" json:"mtls_required,omitempty"` // a caller that cannot use mTLS sends nothing
+	Tcp          bool                   `protobuf:"varint,2,opt,name=tcp,proto3" json:"tcp,omitempty"`                                       // a TCP service: the snapshot has at most one endpoint that gets connections
+	// With tcp: the ID of that endpoint, also while it is absent. If it is set, callers close their
+	// connections to any other endpoint.
+	Primary       string `protobuf:"bytes,3,opt,name=primary,proto3" json:"primary,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConnectionRules) Reset() {
+	*x = ConnectionRules{}
+	mi := &file_dona_v1_control_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConnectionRules) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConnectionRules) ProtoMessage() {}
+
+func (x *ConnectionRules) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConnectionRules.ProtoReflect.Descriptor instead.
+func (*ConnectionRules) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ConnectionRules) GetMtlsRequired() bool {
+	if x != nil {
+		return x.MtlsRequired
+	}
+	return false
+}
+
+func (x *ConnectionRules) GetTcp() bool {
+	if x != nil {
+		return x.Tcp
+	}
+	return false
+}
+
+func (x *ConnectionRules) GetPrimary() string {
+	if x != nil {
+		return x.Primary
+	}
+	return ""
+}
+
 // The boundary that a snapshot was made for. The snapshot already has only the endpoints inside
 // it, and its regions as the residency policy.
 type Boundaries struct {
@@ -2555,7 +2675,7 @@ type Boundaries struct {
 
 func (x *Boundaries) Reset() {
 	*x = Boundaries{}
-	mi := &file_dona_v1_control_proto_msgTypes[9]
+	mi := &file_dona_v1_control_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2567,7 +2687,7 @@ func (x *Boundaries) String() string {
 func (*Boundaries) ProtoMessage() {}
 
 func (x *Boundaries) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[9]
+	mi := &file_dona_v1_control_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2580,7 +2700,7 @@ func (x *Boundaries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Boundaries.ProtoReflect.Descriptor instead.
 func (*Boundaries) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{9}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Boundaries) GetCaller() string {
@@ -2622,7 +2742,7 @@ type PreviewTarget struct {
 
 func (x *PreviewTarget) Reset() {
 	*x = PreviewTarget{}
-	mi := &file_dona_v1_control_proto_msgTypes[10]
+	mi := &file_dona_v1_control_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2634,7 +2754,7 @@ func (x *PreviewTarget) String() string {
 func (*PreviewTarget) ProtoMessage() {}
 
 func (x *PreviewTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[10]
+	mi := &file_dona_v1_control_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2647,7 +2767,7 @@ func (x *PreviewTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewTarget.ProtoReflect.Descriptor instead.
 func (*PreviewTarget) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{10}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PreviewTarget) GetRolloutId() string {
@@ -2683,7 +2803,7 @@ type LastResort struct {
 
 func (x *LastResort) Reset() {
 	*x = LastResort{}
-	mi := &file_dona_v1_control_proto_msgTypes[11]
+	mi := &file_dona_v1_control_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2695,7 +2815,7 @@ func (x *LastResort) String() string {
 func (*LastResort) ProtoMessage() {}
 
 func (x *LastResort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[11]
+	mi := &file_dona_v1_control_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2708,7 +2828,7 @@ func (x *LastResort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastResort.ProtoReflect.Descriptor instead.
 func (*LastResort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{11}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LastResort) GetVariants() []string {
@@ -2757,7 +2877,7 @@ type LastResortEndpoint struct {
 
 func (x *LastResortEndpoint) Reset() {
 	*x = LastResortEndpoint{}
-	mi := &file_dona_v1_control_proto_msgTypes[12]
+	mi := &file_dona_v1_control_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2769,7 +2889,7 @@ func (x *LastResortEndpoint) String() string {
 func (*LastResortEndpoint) ProtoMessage() {}
 
 func (x *LastResortEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[12]
+	mi := &file_dona_v1_control_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2782,7 +2902,7 @@ func (x *LastResortEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastResortEndpoint.ProtoReflect.Descriptor instead.
 func (*LastResortEndpoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{12}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LastResortEndpoint) GetEndpoint() *Endpoint {
@@ -2814,13 +2934,14 @@ type Endpoint struct {
 	Region        string                 `protobuf:"bytes,4,opt,name=region,proto3" json:"region,omitempty"`
 	LbWeight      uint32                 `protobuf:"varint,5,opt,name=lb_weight,json=lbWeight,proto3" json:"lb_weight,omitempty"` // 1..100 computed by the host; 0 = draining
 	Zone          string                 `protobuf:"bytes,6,opt,name=zone,proto3" json:"zone,omitempty"`
+	Mtls          bool                   `protobuf:"varint,7,opt,name=mtls,proto3" json:"mtls,omitempty"` // callers with a workload identity must use mTLS; outside checksum format 1
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_dona_v1_control_proto_msgTypes[13]
+	mi := &file_dona_v1_control_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2832,7 +2953,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[13]
+	mi := &file_dona_v1_control_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2845,7 +2966,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{13}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Endpoint) GetId() string {
@@ -2890,6 +3011,13 @@ func (x *Endpoint) GetZone() string {
 	return ""
 }
 
+func (x *Endpoint) GetMtls() bool {
+	if x != nil {
+		return x.Mtls
+	}
+	return false
+}
+
 type VariantWeight struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Variant string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
@@ -2912,7 +3040,7 @@ type VariantWeight struct {
 
 func (x *VariantWeight) Reset() {
 	*x = VariantWeight{}
-	mi := &file_dona_v1_control_proto_msgTypes[14]
+	mi := &file_dona_v1_control_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2924,7 +3052,7 @@ func (x *VariantWeight) String() string {
 func (*VariantWeight) ProtoMessage() {}
 
 func (x *VariantWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[14]
+	mi := &file_dona_v1_control_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2937,7 +3065,7 @@ func (x *VariantWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantWeight.ProtoReflect.Descriptor instead.
 func (*VariantWeight) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{14}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *VariantWeight) GetVariant() string {
@@ -3022,7 +3150,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_dona_v1_control_proto_msgTypes[15]
+	mi := &file_dona_v1_control_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3034,7 +3162,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[15]
+	mi := &file_dona_v1_control_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3047,7 +3175,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{15}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Route) GetName() string {
@@ -3083,7 +3211,7 @@ type SetWeightsRequest struct {
 
 func (x *SetWeightsRequest) Reset() {
 	*x = SetWeightsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[16]
+	mi := &file_dona_v1_control_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3095,7 +3223,7 @@ func (x *SetWeightsRequest) String() string {
 func (*SetWeightsRequest) ProtoMessage() {}
 
 func (x *SetWeightsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[16]
+	mi := &file_dona_v1_control_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3108,7 +3236,7 @@ func (x *SetWeightsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetWeightsRequest.ProtoReflect.Descriptor instead.
 func (*SetWeightsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{16}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SetWeightsRequest) GetService() string {
@@ -3149,7 +3277,7 @@ type VariantShare struct {
 
 func (x *VariantShare) Reset() {
 	*x = VariantShare{}
-	mi := &file_dona_v1_control_proto_msgTypes[17]
+	mi := &file_dona_v1_control_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3161,7 +3289,7 @@ func (x *VariantShare) String() string {
 func (*VariantShare) ProtoMessage() {}
 
 func (x *VariantShare) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[17]
+	mi := &file_dona_v1_control_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3174,7 +3302,7 @@ func (x *VariantShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantShare.ProtoReflect.Descriptor instead.
 func (*VariantShare) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{17}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *VariantShare) GetVariant() string {
@@ -3203,7 +3331,7 @@ type ResidencyPolicy struct {
 
 func (x *ResidencyPolicy) Reset() {
 	*x = ResidencyPolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[18]
+	mi := &file_dona_v1_control_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3215,7 +3343,7 @@ func (x *ResidencyPolicy) String() string {
 func (*ResidencyPolicy) ProtoMessage() {}
 
 func (x *ResidencyPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[18]
+	mi := &file_dona_v1_control_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3228,7 +3356,7 @@ func (x *ResidencyPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResidencyPolicy.ProtoReflect.Descriptor instead.
 func (*ResidencyPolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{18}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ResidencyPolicy) GetAllowedRegions() []string {
@@ -3273,7 +3401,7 @@ type FlagRule struct {
 
 func (x *FlagRule) Reset() {
 	*x = FlagRule{}
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3285,7 +3413,7 @@ func (x *FlagRule) String() string {
 func (*FlagRule) ProtoMessage() {}
 
 func (x *FlagRule) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3298,7 +3426,7 @@ func (x *FlagRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagRule.ProtoReflect.Descriptor instead.
 func (*FlagRule) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *FlagRule) GetFlag() string {
@@ -3409,7 +3537,7 @@ type FlagValue struct {
 
 func (x *FlagValue) Reset() {
 	*x = FlagValue{}
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3421,7 +3549,7 @@ func (x *FlagValue) String() string {
 func (*FlagValue) ProtoMessage() {}
 
 func (x *FlagValue) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3434,7 +3562,7 @@ func (x *FlagValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagValue.ProtoReflect.Descriptor instead.
 func (*FlagValue) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *FlagValue) GetVariant() string {
@@ -3472,7 +3600,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3484,7 +3612,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3497,7 +3625,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Condition) GetSubject() isCondition_Subject {
@@ -3618,7 +3746,7 @@ type Bucketing struct {
 
 func (x *Bucketing) Reset() {
 	*x = Bucketing{}
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3630,7 +3758,7 @@ func (x *Bucketing) String() string {
 func (*Bucketing) ProtoMessage() {}
 
 func (x *Bucketing) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3643,7 +3771,7 @@ func (x *Bucketing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucketing.ProtoReflect.Descriptor instead.
 func (*Bucketing) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Bucketing) GetAttribute() string {
@@ -3677,7 +3805,7 @@ type SplitShare struct {
 
 func (x *SplitShare) Reset() {
 	*x = SplitShare{}
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3689,7 +3817,7 @@ func (x *SplitShare) String() string {
 func (*SplitShare) ProtoMessage() {}
 
 func (x *SplitShare) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3702,7 +3830,7 @@ func (x *SplitShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitShare.ProtoReflect.Descriptor instead.
 func (*SplitShare) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SplitShare) GetVariant() string {
@@ -3738,7 +3866,7 @@ type TargetingRule struct {
 
 func (x *TargetingRule) Reset() {
 	*x = TargetingRule{}
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3750,7 +3878,7 @@ func (x *TargetingRule) String() string {
 func (*TargetingRule) ProtoMessage() {}
 
 func (x *TargetingRule) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3763,7 +3891,7 @@ func (x *TargetingRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetingRule.ProtoReflect.Descriptor instead.
 func (*TargetingRule) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TargetingRule) GetAttribute() string {
@@ -3831,7 +3959,7 @@ type SetFlagRequest struct {
 
 func (x *SetFlagRequest) Reset() {
 	*x = SetFlagRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3843,7 +3971,7 @@ func (x *SetFlagRequest) String() string {
 func (*SetFlagRequest) ProtoMessage() {}
 
 func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3856,7 +3984,7 @@ func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetFlagRequest.ProtoReflect.Descriptor instead.
 func (*SetFlagRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SetFlagRequest) GetRule() *FlagRule {
@@ -3915,7 +4043,7 @@ type FlagInfo struct {
 
 func (x *FlagInfo) Reset() {
 	*x = FlagInfo{}
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3927,7 +4055,7 @@ func (x *FlagInfo) String() string {
 func (*FlagInfo) ProtoMessage() {}
 
 func (x *FlagInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3940,7 +4068,7 @@ func (x *FlagInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagInfo.ProtoReflect.Descriptor instead.
 func (*FlagInfo) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *FlagInfo) GetDescription() string {
@@ -3995,7 +4123,7 @@ type StatsBatch struct {
 
 func (x *StatsBatch) Reset() {
 	*x = StatsBatch{}
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4007,7 +4135,7 @@ func (x *StatsBatch) String() string {
 func (*StatsBatch) ProtoMessage() {}
 
 func (x *StatsBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4020,7 +4148,7 @@ func (x *StatsBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatsBatch.ProtoReflect.Descriptor instead.
 func (*StatsBatch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *StatsBatch) GetCalls() []*CallOutcome {
@@ -4179,7 +4307,7 @@ type CallAccount struct {
 
 func (x *CallAccount) Reset() {
 	*x = CallAccount{}
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4191,7 +4319,7 @@ func (x *CallAccount) String() string {
 func (*CallAccount) ProtoMessage() {}
 
 func (x *CallAccount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4204,7 +4332,7 @@ func (x *CallAccount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallAccount.ProtoReflect.Descriptor instead.
 func (*CallAccount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CallAccount) GetCalls() uint64 {
@@ -4307,7 +4435,7 @@ type RouteWatch struct {
 
 func (x *RouteWatch) Reset() {
 	*x = RouteWatch{}
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4319,7 +4447,7 @@ func (x *RouteWatch) String() string {
 func (*RouteWatch) ProtoMessage() {}
 
 func (x *RouteWatch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4332,7 +4460,7 @@ func (x *RouteWatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteWatch.ProtoReflect.Descriptor instead.
 func (*RouteWatch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RouteWatch) GetTests() []*RouteTest {
@@ -4389,7 +4517,7 @@ type RouteTest struct {
 
 func (x *RouteTest) Reset() {
 	*x = RouteTest{}
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4401,7 +4529,7 @@ func (x *RouteTest) String() string {
 func (*RouteTest) ProtoMessage() {}
 
 func (x *RouteTest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4414,7 +4542,7 @@ func (x *RouteTest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteTest.ProtoReflect.Descriptor instead.
 func (*RouteTest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RouteTest) GetVariant() string {
@@ -4503,7 +4631,7 @@ type RehearsalSettings struct {
 
 func (x *RehearsalSettings) Reset() {
 	*x = RehearsalSettings{}
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4515,7 +4643,7 @@ func (x *RehearsalSettings) String() string {
 func (*RehearsalSettings) ProtoMessage() {}
 
 func (x *RehearsalSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4528,7 +4656,7 @@ func (x *RehearsalSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RehearsalSettings.ProtoReflect.Descriptor instead.
 func (*RehearsalSettings) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RehearsalSettings) GetExclude() []string {
@@ -4579,7 +4707,7 @@ type BakeSettings struct {
 
 func (x *BakeSettings) Reset() {
 	*x = BakeSettings{}
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4591,7 +4719,7 @@ func (x *BakeSettings) String() string {
 func (*BakeSettings) ProtoMessage() {}
 
 func (x *BakeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4604,7 +4732,7 @@ func (x *BakeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeSettings.ProtoReflect.Descriptor instead.
 func (*BakeSettings) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *BakeSettings) GetVariant() string {
@@ -4651,7 +4779,7 @@ type RehearsalReport struct {
 
 func (x *RehearsalReport) Reset() {
 	*x = RehearsalReport{}
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4663,7 +4791,7 @@ func (x *RehearsalReport) String() string {
 func (*RehearsalReport) ProtoMessage() {}
 
 func (x *RehearsalReport) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4676,7 +4804,7 @@ func (x *RehearsalReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RehearsalReport.ProtoReflect.Descriptor instead.
 func (*RehearsalReport) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RehearsalReport) GetService() string {
@@ -4745,7 +4873,7 @@ type Page struct {
 
 func (x *Page) Reset() {
 	*x = Page{}
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4757,7 +4885,7 @@ func (x *Page) String() string {
 func (*Page) ProtoMessage() {}
 
 func (x *Page) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4770,7 +4898,7 @@ func (x *Page) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Page.ProtoReflect.Descriptor instead.
 func (*Page) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Page) GetUrl() string {
@@ -4831,7 +4959,7 @@ type RouteOpinions struct {
 
 func (x *RouteOpinions) Reset() {
 	*x = RouteOpinions{}
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4843,7 +4971,7 @@ func (x *RouteOpinions) String() string {
 func (*RouteOpinions) ProtoMessage() {}
 
 func (x *RouteOpinions) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4856,7 +4984,7 @@ func (x *RouteOpinions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteOpinions.ProtoReflect.Descriptor instead.
 func (*RouteOpinions) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RouteOpinions) GetRoute() string {
@@ -4921,7 +5049,7 @@ type RoutingProblems struct {
 
 func (x *RoutingProblems) Reset() {
 	*x = RoutingProblems{}
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4933,7 +5061,7 @@ func (x *RoutingProblems) String() string {
 func (*RoutingProblems) ProtoMessage() {}
 
 func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4946,7 +5074,7 @@ func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoutingProblems.ProtoReflect.Descriptor instead.
 func (*RoutingProblems) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RoutingProblems) GetService() string {
@@ -4989,7 +5117,7 @@ type CertificateProblem struct {
 
 func (x *CertificateProblem) Reset() {
 	*x = CertificateProblem{}
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5001,7 +5129,7 @@ func (x *CertificateProblem) String() string {
 func (*CertificateProblem) ProtoMessage() {}
 
 func (x *CertificateProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5014,7 +5142,7 @@ func (x *CertificateProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateProblem.ProtoReflect.Descriptor instead.
 func (*CertificateProblem) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CertificateProblem) GetDomain() string {
@@ -5043,14 +5171,15 @@ type FlagUse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	Flag          string                 `protobuf:"bytes,2,opt,name=flag,proto3" json:"flag,omitempty"`
-	TypeErrors    uint32                 `protobuf:"varint,3,opt,name=type_errors,json=typeErrors,proto3" json:"type_errors,omitempty"` // evaluations with an attribute that a rule could not use
+	TypeErrors    uint32                 `protobuf:"varint,3,opt,name=type_errors,json=typeErrors,proto3" json:"type_errors,omitempty"`    // evaluations with an attribute that a rule could not use
+	WithoutUnit   uint32                 `protobuf:"varint,4,opt,name=without_unit,json=withoutUnit,proto3" json:"without_unit,omitempty"` // evaluations that reached a percentage, for a request that had no unit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FlagUse) Reset() {
 	*x = FlagUse{}
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5062,7 +5191,7 @@ func (x *FlagUse) String() string {
 func (*FlagUse) ProtoMessage() {}
 
 func (x *FlagUse) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5075,7 +5204,7 @@ func (x *FlagUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagUse.ProtoReflect.Descriptor instead.
 func (*FlagUse) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *FlagUse) GetService() string {
@@ -5095,6 +5224,13 @@ func (x *FlagUse) GetFlag() string {
 func (x *FlagUse) GetTypeErrors() uint32 {
 	if x != nil {
 		return x.TypeErrors
+	}
+	return 0
+}
+
+func (x *FlagUse) GetWithoutUnit() uint32 {
+	if x != nil {
+		return x.WithoutUnit
 	}
 	return 0
 }
@@ -5122,7 +5258,7 @@ type OpenCalls struct {
 
 func (x *OpenCalls) Reset() {
 	*x = OpenCalls{}
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5134,7 +5270,7 @@ func (x *OpenCalls) String() string {
 func (*OpenCalls) ProtoMessage() {}
 
 func (x *OpenCalls) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5147,7 +5283,7 @@ func (x *OpenCalls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenCalls.ProtoReflect.Descriptor instead.
 func (*OpenCalls) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *OpenCalls) GetService() string {
@@ -5254,7 +5390,7 @@ type CallOutcome struct {
 
 func (x *CallOutcome) Reset() {
 	*x = CallOutcome{}
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5266,7 +5402,7 @@ func (x *CallOutcome) String() string {
 func (*CallOutcome) ProtoMessage() {}
 
 func (x *CallOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5279,7 +5415,7 @@ func (x *CallOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
 func (*CallOutcome) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CallOutcome) GetService() string {
@@ -5418,7 +5554,7 @@ type Exposure struct {
 
 func (x *Exposure) Reset() {
 	*x = Exposure{}
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5430,7 +5566,7 @@ func (x *Exposure) String() string {
 func (*Exposure) ProtoMessage() {}
 
 func (x *Exposure) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5443,7 +5579,7 @@ func (x *Exposure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exposure.ProtoReflect.Descriptor instead.
 func (*Exposure) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Exposure) GetFlag() string {
@@ -5521,7 +5657,7 @@ type AuditEvent struct {
 
 func (x *AuditEvent) Reset() {
 	*x = AuditEvent{}
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5533,7 +5669,7 @@ func (x *AuditEvent) String() string {
 func (*AuditEvent) ProtoMessage() {}
 
 func (x *AuditEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5546,7 +5682,7 @@ func (x *AuditEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvent.ProtoReflect.Descriptor instead.
 func (*AuditEvent) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *AuditEvent) GetService() string {
@@ -5631,7 +5767,7 @@ type AppliedConfig struct {
 
 func (x *AppliedConfig) Reset() {
 	*x = AppliedConfig{}
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5643,7 +5779,7 @@ func (x *AppliedConfig) String() string {
 func (*AppliedConfig) ProtoMessage() {}
 
 func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5656,7 +5792,7 @@ func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedConfig.ProtoReflect.Descriptor instead.
 func (*AppliedConfig) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *AppliedConfig) GetService() string {
@@ -5705,7 +5841,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5717,7 +5853,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5730,7 +5866,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ReportAck) GetAcceptedSequence() uint64 {
@@ -5846,7 +5982,7 @@ type StartRolloutRequest struct {
 
 func (x *StartRolloutRequest) Reset() {
 	*x = StartRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5858,7 +5994,7 @@ func (x *StartRolloutRequest) String() string {
 func (*StartRolloutRequest) ProtoMessage() {}
 
 func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5871,7 +6007,7 @@ func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRolloutRequest.ProtoReflect.Descriptor instead.
 func (*StartRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *StartRolloutRequest) GetService() string {
@@ -6181,7 +6317,7 @@ type ExploreLogin struct {
 
 func (x *ExploreLogin) Reset() {
 	*x = ExploreLogin{}
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6193,7 +6329,7 @@ func (x *ExploreLogin) String() string {
 func (*ExploreLogin) ProtoMessage() {}
 
 func (x *ExploreLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6206,7 +6342,7 @@ func (x *ExploreLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExploreLogin.ProtoReflect.Descriptor instead.
 func (*ExploreLogin) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ExploreLogin) GetPage() string {
@@ -6241,7 +6377,7 @@ type RolloutStep struct {
 
 func (x *RolloutStep) Reset() {
 	*x = RolloutStep{}
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6253,7 +6389,7 @@ func (x *RolloutStep) String() string {
 func (*RolloutStep) ProtoMessage() {}
 
 func (x *RolloutStep) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6266,7 +6402,7 @@ func (x *RolloutStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStep.ProtoReflect.Descriptor instead.
 func (*RolloutStep) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RolloutStep) GetBasisPoints() uint32 {
@@ -6320,7 +6456,7 @@ type AnalysisQuery struct {
 
 func (x *AnalysisQuery) Reset() {
 	*x = AnalysisQuery{}
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6332,7 +6468,7 @@ func (x *AnalysisQuery) String() string {
 func (*AnalysisQuery) ProtoMessage() {}
 
 func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6345,7 +6481,7 @@ func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisQuery.ProtoReflect.Descriptor instead.
 func (*AnalysisQuery) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *AnalysisQuery) GetName() string {
@@ -6489,7 +6625,7 @@ type ControlRolloutRequest struct {
 
 func (x *ControlRolloutRequest) Reset() {
 	*x = ControlRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6501,7 +6637,7 @@ func (x *ControlRolloutRequest) String() string {
 func (*ControlRolloutRequest) ProtoMessage() {}
 
 func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6514,7 +6650,7 @@ func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ControlRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ControlRolloutRequest) GetService() string {
@@ -6585,7 +6721,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6597,7 +6733,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6610,7 +6746,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Alert) GetKind() Alert_Kind {
@@ -6723,7 +6859,7 @@ type RolloutStatus struct {
 
 func (x *RolloutStatus) Reset() {
 	*x = RolloutStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6735,7 +6871,7 @@ func (x *RolloutStatus) String() string {
 func (*RolloutStatus) ProtoMessage() {}
 
 func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6748,7 +6884,7 @@ func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStatus.ProtoReflect.Descriptor instead.
 func (*RolloutStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RolloutStatus) GetService() string {
@@ -7054,7 +7190,7 @@ type ReleaseSummary struct {
 
 func (x *ReleaseSummary) Reset() {
 	*x = ReleaseSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7066,7 +7202,7 @@ func (x *ReleaseSummary) String() string {
 func (*ReleaseSummary) ProtoMessage() {}
 
 func (x *ReleaseSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7079,7 +7215,7 @@ func (x *ReleaseSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseSummary.ProtoReflect.Descriptor instead.
 func (*ReleaseSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ReleaseSummary) GetLevel() ReleaseSummary_Level {
@@ -7180,7 +7316,7 @@ type BakeStatus struct {
 
 func (x *BakeStatus) Reset() {
 	*x = BakeStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7192,7 +7328,7 @@ func (x *BakeStatus) String() string {
 func (*BakeStatus) ProtoMessage() {}
 
 func (x *BakeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7205,7 +7341,7 @@ func (x *BakeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeStatus.ProtoReflect.Descriptor instead.
 func (*BakeStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *BakeStatus) GetVariant() string {
@@ -7257,7 +7393,7 @@ type AfterPromotionStatus struct {
 
 func (x *AfterPromotionStatus) Reset() {
 	*x = AfterPromotionStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7269,7 +7405,7 @@ func (x *AfterPromotionStatus) String() string {
 func (*AfterPromotionStatus) ProtoMessage() {}
 
 func (x *AfterPromotionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7282,7 +7418,7 @@ func (x *AfterPromotionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AfterPromotionStatus.ProtoReflect.Descriptor instead.
 func (*AfterPromotionStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *AfterPromotionStatus) GetVariant() string {
@@ -7335,7 +7471,7 @@ type AnalysisResult struct {
 
 func (x *AnalysisResult) Reset() {
 	*x = AnalysisResult{}
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7347,7 +7483,7 @@ func (x *AnalysisResult) String() string {
 func (*AnalysisResult) ProtoMessage() {}
 
 func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7360,7 +7496,7 @@ func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisResult.ProtoReflect.Descriptor instead.
 func (*AnalysisResult) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *AnalysisResult) GetName() string {
@@ -7478,7 +7614,7 @@ type VariantStats struct {
 
 func (x *VariantStats) Reset() {
 	*x = VariantStats{}
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7490,7 +7626,7 @@ func (x *VariantStats) String() string {
 func (*VariantStats) ProtoMessage() {}
 
 func (x *VariantStats) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7503,7 +7639,7 @@ func (x *VariantStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantStats.ProtoReflect.Descriptor instead.
 func (*VariantStats) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *VariantStats) GetVariant() string {
@@ -7582,7 +7718,7 @@ type RegisterArtifactRequest struct {
 
 func (x *RegisterArtifactRequest) Reset() {
 	*x = RegisterArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7594,7 +7730,7 @@ func (x *RegisterArtifactRequest) String() string {
 func (*RegisterArtifactRequest) ProtoMessage() {}
 
 func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7607,7 +7743,7 @@ func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterArtifactRequest.ProtoReflect.Descriptor instead.
 func (*RegisterArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RegisterArtifactRequest) GetService() string {
@@ -7660,7 +7796,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7672,7 +7808,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7685,7 +7821,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Artifact) GetService() string {
@@ -7749,7 +7885,7 @@ type CreateReleaseRequest struct {
 
 func (x *CreateReleaseRequest) Reset() {
 	*x = CreateReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7761,7 +7897,7 @@ func (x *CreateReleaseRequest) String() string {
 func (*CreateReleaseRequest) ProtoMessage() {}
 
 func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7774,7 +7910,7 @@ func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CreateReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *CreateReleaseRequest) GetService() string {
@@ -7820,7 +7956,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7832,7 +7968,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7845,7 +7981,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Release) GetService() string {
@@ -7917,7 +8053,7 @@ type StartDeploymentRequest struct {
 
 func (x *StartDeploymentRequest) Reset() {
 	*x = StartDeploymentRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7929,7 +8065,7 @@ func (x *StartDeploymentRequest) String() string {
 func (*StartDeploymentRequest) ProtoMessage() {}
 
 func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7942,7 +8078,7 @@ func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*StartDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *StartDeploymentRequest) GetReleaseId() string {
@@ -8018,7 +8154,7 @@ type Deployment struct {
 
 func (x *Deployment) Reset() {
 	*x = Deployment{}
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8030,7 +8166,7 @@ func (x *Deployment) String() string {
 func (*Deployment) ProtoMessage() {}
 
 func (x *Deployment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8043,7 +8179,7 @@ func (x *Deployment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
 func (*Deployment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Deployment) GetId() string {
@@ -8122,7 +8258,7 @@ type SetIngressRequest struct {
 
 func (x *SetIngressRequest) Reset() {
 	*x = SetIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8134,7 +8270,7 @@ func (x *SetIngressRequest) String() string {
 func (*SetIngressRequest) ProtoMessage() {}
 
 func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8147,7 +8283,7 @@ func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIngressRequest.ProtoReflect.Descriptor instead.
 func (*SetIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *SetIngressRequest) GetService() string {
@@ -8197,7 +8333,7 @@ type SetSharedServiceRequest struct {
 
 func (x *SetSharedServiceRequest) Reset() {
 	*x = SetSharedServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8209,7 +8345,7 @@ func (x *SetSharedServiceRequest) String() string {
 func (*SetSharedServiceRequest) ProtoMessage() {}
 
 func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8222,7 +8358,7 @@ func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSharedServiceRequest.ProtoReflect.Descriptor instead.
 func (*SetSharedServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *SetSharedServiceRequest) GetService() string {
@@ -8276,7 +8412,7 @@ type SetServicePolicyRequest struct {
 
 func (x *SetServicePolicyRequest) Reset() {
 	*x = SetServicePolicyRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8288,7 +8424,7 @@ func (x *SetServicePolicyRequest) String() string {
 func (*SetServicePolicyRequest) ProtoMessage() {}
 
 func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8301,7 +8437,7 @@ func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetServicePolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetServicePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *SetServicePolicyRequest) GetService() string {
@@ -8411,7 +8547,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8423,7 +8559,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8436,7 +8572,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *GetStatusRequest) GetService() string {
@@ -8473,7 +8609,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8485,7 +8621,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8498,7 +8634,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *StatusReply) GetConfig() *ConfigSnapshot {
@@ -8644,7 +8780,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8656,7 +8792,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8669,7 +8805,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ServiceHealth) GetSummary() string {
@@ -8743,7 +8879,7 @@ type Outage struct {
 
 func (x *Outage) Reset() {
 	*x = Outage{}
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8755,7 +8891,7 @@ func (x *Outage) String() string {
 func (*Outage) ProtoMessage() {}
 
 func (x *Outage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8768,7 +8904,7 @@ func (x *Outage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outage.ProtoReflect.Descriptor instead.
 func (*Outage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Outage) GetSinceUnix() int64 {
@@ -8828,7 +8964,7 @@ type CallerStatus struct {
 
 func (x *CallerStatus) Reset() {
 	*x = CallerStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8840,7 +8976,7 @@ func (x *CallerStatus) String() string {
 func (*CallerStatus) ProtoMessage() {}
 
 func (x *CallerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8853,7 +8989,7 @@ func (x *CallerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerStatus.ProtoReflect.Descriptor instead.
 func (*CallerStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *CallerStatus) GetId() string {
@@ -8917,7 +9053,7 @@ type EndpointError struct {
 
 func (x *EndpointError) Reset() {
 	*x = EndpointError{}
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8929,7 +9065,7 @@ func (x *EndpointError) String() string {
 func (*EndpointError) ProtoMessage() {}
 
 func (x *EndpointError) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8942,7 +9078,7 @@ func (x *EndpointError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointError.ProtoReflect.Descriptor instead.
 func (*EndpointError) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *EndpointError) GetEndpointId() string {
@@ -8985,7 +9121,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8997,7 +9133,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9010,7 +9146,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -9052,7 +9188,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9064,7 +9200,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9077,7 +9213,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -9169,7 +9305,7 @@ type ServicePolicy struct {
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9181,7 +9317,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9194,7 +9330,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -9287,7 +9423,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9299,7 +9435,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9312,7 +9448,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -9363,7 +9499,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9375,7 +9511,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9388,7 +9524,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -9438,7 +9574,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9450,7 +9586,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9463,7 +9599,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Ingress) GetService() string {
@@ -9504,7 +9640,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9516,7 +9652,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9529,7 +9665,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -9555,7 +9691,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9567,7 +9703,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9580,7 +9716,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -9601,7 +9737,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9613,7 +9749,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9626,7 +9762,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *SharedService) GetService() string {
@@ -9659,7 +9795,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9671,7 +9807,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9684,7 +9820,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -9703,7 +9839,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9715,7 +9851,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9728,7 +9864,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -9747,7 +9883,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9759,7 +9895,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9772,7 +9908,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -9791,7 +9927,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9803,7 +9939,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9816,7 +9952,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -9836,7 +9972,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9848,7 +9984,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9861,7 +9997,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -9888,7 +10024,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9900,7 +10036,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9913,7 +10049,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -9940,7 +10076,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9952,7 +10088,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9965,7 +10101,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -9990,7 +10126,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10002,7 +10138,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10015,7 +10151,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
 }
 
 type ListServicesReply struct {
@@ -10027,7 +10163,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10039,7 +10175,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10052,7 +10188,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -10077,7 +10213,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10089,7 +10225,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10102,7 +10238,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -10167,7 +10303,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10179,7 +10315,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10192,7 +10328,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -10269,7 +10405,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10281,7 +10417,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10294,7 +10430,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Comparison) GetAll() *ComparedTraffic {
@@ -10446,7 +10582,7 @@ type SuspectedRoute struct {
 
 func (x *SuspectedRoute) Reset() {
 	*x = SuspectedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10458,7 +10594,7 @@ func (x *SuspectedRoute) String() string {
 func (*SuspectedRoute) ProtoMessage() {}
 
 func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10471,7 +10607,7 @@ func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuspectedRoute.ProtoReflect.Descriptor instead.
 func (*SuspectedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *SuspectedRoute) GetRoute() string {
@@ -10585,7 +10721,7 @@ type FailedRoute struct {
 
 func (x *FailedRoute) Reset() {
 	*x = FailedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10597,7 +10733,7 @@ func (x *FailedRoute) String() string {
 func (*FailedRoute) ProtoMessage() {}
 
 func (x *FailedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10610,7 +10746,7 @@ func (x *FailedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedRoute.ProtoReflect.Descriptor instead.
 func (*FailedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *FailedRoute) GetRoute() string {
@@ -10740,7 +10876,7 @@ type ComparedTraffic struct {
 
 func (x *ComparedTraffic) Reset() {
 	*x = ComparedTraffic{}
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10752,7 +10888,7 @@ func (x *ComparedTraffic) String() string {
 func (*ComparedTraffic) ProtoMessage() {}
 
 func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10765,7 +10901,7 @@ func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedTraffic.ProtoReflect.Descriptor instead.
 func (*ComparedTraffic) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ComparedTraffic) GetRoute() string {
@@ -10809,7 +10945,7 @@ type ComparedPeriod struct {
 
 func (x *ComparedPeriod) Reset() {
 	*x = ComparedPeriod{}
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10821,7 +10957,7 @@ func (x *ComparedPeriod) String() string {
 func (*ComparedPeriod) ProtoMessage() {}
 
 func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10834,7 +10970,7 @@ func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedPeriod.ProtoReflect.Descriptor instead.
 func (*ComparedPeriod) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ComparedPeriod) GetBasisPoints() uint32 {
@@ -10886,7 +11022,7 @@ type Cohort struct {
 
 func (x *Cohort) Reset() {
 	*x = Cohort{}
-	mi := &file_dona_v1_control_proto_msgTypes[97]
+	mi := &file_dona_v1_control_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10898,7 +11034,7 @@ func (x *Cohort) String() string {
 func (*Cohort) ProtoMessage() {}
 
 func (x *Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[97]
+	mi := &file_dona_v1_control_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10911,7 +11047,7 @@ func (x *Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cohort.ProtoReflect.Descriptor instead.
 func (*Cohort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{97}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Cohort) GetRequests() uint64 {
@@ -10995,7 +11131,7 @@ type SymptomCount struct {
 
 func (x *SymptomCount) Reset() {
 	*x = SymptomCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[98]
+	mi := &file_dona_v1_control_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11007,7 +11143,7 @@ func (x *SymptomCount) String() string {
 func (*SymptomCount) ProtoMessage() {}
 
 func (x *SymptomCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[98]
+	mi := &file_dona_v1_control_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11020,7 +11156,7 @@ func (x *SymptomCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymptomCount.ProtoReflect.Descriptor instead.
 func (*SymptomCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{98}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *SymptomCount) GetSymptom() string {
@@ -11136,7 +11272,7 @@ type CallSample struct {
 
 func (x *CallSample) Reset() {
 	*x = CallSample{}
-	mi := &file_dona_v1_control_proto_msgTypes[99]
+	mi := &file_dona_v1_control_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11148,7 +11284,7 @@ func (x *CallSample) String() string {
 func (*CallSample) ProtoMessage() {}
 
 func (x *CallSample) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[99]
+	mi := &file_dona_v1_control_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11161,7 +11297,7 @@ func (x *CallSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallSample.ProtoReflect.Descriptor instead.
 func (*CallSample) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{99}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *CallSample) GetBasisPoints() uint32 {
@@ -11395,7 +11531,7 @@ type ShapeChange struct {
 
 func (x *ShapeChange) Reset() {
 	*x = ShapeChange{}
-	mi := &file_dona_v1_control_proto_msgTypes[100]
+	mi := &file_dona_v1_control_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11407,7 +11543,7 @@ func (x *ShapeChange) String() string {
 func (*ShapeChange) ProtoMessage() {}
 
 func (x *ShapeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[100]
+	mi := &file_dona_v1_control_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11420,7 +11556,7 @@ func (x *ShapeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeChange.ProtoReflect.Descriptor instead.
 func (*ShapeChange) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{100}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ShapeChange) GetField() string {
@@ -11458,7 +11594,7 @@ type ShapeObservation struct {
 
 func (x *ShapeObservation) Reset() {
 	*x = ShapeObservation{}
-	mi := &file_dona_v1_control_proto_msgTypes[101]
+	mi := &file_dona_v1_control_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11470,7 +11606,7 @@ func (x *ShapeObservation) String() string {
 func (*ShapeObservation) ProtoMessage() {}
 
 func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[101]
+	mi := &file_dona_v1_control_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11483,7 +11619,7 @@ func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeObservation.ProtoReflect.Descriptor instead.
 func (*ShapeObservation) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{101}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ShapeObservation) GetId() uint32 {
@@ -11532,7 +11668,7 @@ type ReleaseSummary_Evidence struct {
 
 func (x *ReleaseSummary_Evidence) Reset() {
 	*x = ReleaseSummary_Evidence{}
-	mi := &file_dona_v1_control_proto_msgTypes[104]
+	mi := &file_dona_v1_control_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11544,7 +11680,7 @@ func (x *ReleaseSummary_Evidence) String() string {
 func (*ReleaseSummary_Evidence) ProtoMessage() {}
 
 func (x *ReleaseSummary_Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[104]
+	mi := &file_dona_v1_control_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11557,7 +11693,7 @@ func (x *ReleaseSummary_Evidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseSummary_Evidence.ProtoReflect.Descriptor instead.
 func (*ReleaseSummary_Evidence) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 0}
 }
 
 func (x *ReleaseSummary_Evidence) GetLabel() string {
@@ -11594,7 +11730,7 @@ type ReleaseSummary_Action struct {
 
 func (x *ReleaseSummary_Action) Reset() {
 	*x = ReleaseSummary_Action{}
-	mi := &file_dona_v1_control_proto_msgTypes[105]
+	mi := &file_dona_v1_control_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11606,7 +11742,7 @@ func (x *ReleaseSummary_Action) String() string {
 func (*ReleaseSummary_Action) ProtoMessage() {}
 
 func (x *ReleaseSummary_Action) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[105]
+	mi := &file_dona_v1_control_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11619,7 +11755,7 @@ func (x *ReleaseSummary_Action) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseSummary_Action.ProtoReflect.Descriptor instead.
 func (*ReleaseSummary_Action) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 1}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 1}
 }
 
 func (x *ReleaseSummary_Action) GetKind() ReleaseSummary_Action_Kind {
@@ -11662,7 +11798,7 @@ var File_dona_v1_control_proto protoreflect.FileDescriptor
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a google/protobuf/field_mask.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
-	"\x05Empty\"\x83\a\n" +
+	"\x05Empty\"\xaa\b\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
@@ -11692,7 +11828,12 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\fbake_seconds\x18\x16 \x01(\rH\x00R\vbakeSeconds\x88\x01\x01\x12#\n" +
 	"\rexplore_pages\x18\x17 \x01(\rR\fexplorePages\x12\x1d\n" +
 	"\ainspect\x18\x18 \x01(\bH\x01R\ainspect\x88\x01\x01\x12,\n" +
-	"\x06errors\x18\x19 \x01(\v2\x14.dona.v1.ErrorCountsR\x06errors\x1a9\n" +
+	"\x06errors\x18\x19 \x01(\v2\x14.dona.v1.ErrorCountsR\x06errors\x12\x12\n" +
+	"\x04mtls\x18\x1a \x01(\bR\x04mtls\x12)\n" +
+	"\x10allows_plaintext\x18\x1b \x01(\bR\x0fallowsPlaintext\x12\x10\n" +
+	"\x03tcp\x18\x1c \x01(\bR\x03tcp\x12'\n" +
+	"\x0fexposed_address\x18\x1d \x01(\tR\x0eexposedAddress\x12+\n" +
+	"\x11plaintext_callers\x18\x1e \x03(\tR\x10plaintextCallers\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -11735,7 +11876,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"listenerId\x12+\n" +
 	"\x11supports_previews\x18\n" +
 	" \x01(\bR\x10supportsPreviews\x12#\n" +
-	"\rsends_account\x18\v \x01(\bR\fsendsAccount\"\xb5\t\n" +
+	"\rsends_account\x18\v \x01(\bR\fsendsAccount\"\xef\t\n" +
 	"\x0eConfigSnapshot\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12/\n" +
@@ -11764,7 +11905,10 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"boundaries\x18\x15 \x01(\v2\x13.dona.v1.BoundariesR\n" +
 	"boundaries\x12#\n" +
-	"\rcaller_region\x18\x19 \x01(\tR\fcallerRegion\"O\n" +
+	"\rcaller_region\x18\x19 \x01(\tR\fcallerRegion\x128\n" +
+	"\n" +
+	"connection\x18\x1a \x01(\v2\x18.dona.v1.ConnectionRulesR\n" +
+	"connection\"O\n" +
 	"\x04Form\x12\x14\n" +
 	"\x10FORM_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tFORM_FULL\x10\x01\x12\x0e\n" +
@@ -11776,7 +11920,11 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0fSECTION_WEIGHTS\x10\x01\x12\x15\n" +
 	"\x11SECTION_RESIDENCY\x10\x02\x12\x10\n" +
 	"\fSECTION_PLAN\x10\x03\x12 \n" +
-	"\x1cSECTION_QUARANTINED_VARIANTS\x10\x04\"\xd5\x01\n" +
+	"\x1cSECTION_QUARANTINED_VARIANTS\x10\x04\"b\n" +
+	"\x0fConnectionRules\x12#\n" +
+	"\rmtls_required\x18\x01 \x01(\bR\fmtlsRequired\x12\x10\n" +
+	"\x03tcp\x18\x02 \x01(\bR\x03tcp\x12\x18\n" +
+	"\aprimary\x18\x03 \x01(\tR\aprimary\"\xd5\x01\n" +
 	"\n" +
 	"Boundaries\x12\x16\n" +
 	"\x06caller\x18\x01 \x01(\tR\x06caller\x12>\n" +
@@ -11805,14 +11953,15 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x11CAUSE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fCAUSE_UNHEALTHY\x10\x01\x12\x15\n" +
 	"\x11CAUSE_TERMINATING\x10\x02\x12\x10\n" +
-	"\fCAUSE_SILENT\x10\x03\"\x97\x01\n" +
+	"\fCAUSE_SILENT\x10\x03\"\xab\x01\n" +
 	"\bEndpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
 	"\avariant\x18\x03 \x01(\tR\avariant\x12\x16\n" +
 	"\x06region\x18\x04 \x01(\tR\x06region\x12\x1b\n" +
 	"\tlb_weight\x18\x05 \x01(\rR\blbWeight\x12\x12\n" +
-	"\x04zone\x18\x06 \x01(\tR\x04zone\"\xcf\x02\n" +
+	"\x04zone\x18\x06 \x01(\tR\x04zone\x12\x12\n" +
+	"\x04mtls\x18\a \x01(\bR\x04mtls\"\xcf\x02\n" +
 	"\rVariantWeight\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x16\n" +
 	"\x06weight\x18\x02 \x01(\rR\x06weight\x12!\n" +
@@ -12056,12 +12205,13 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x12CertificateProblem\x12\x16\n" +
 	"\x06domain\x18\x01 \x01(\tR\x06domain\x12!\n" +
 	"\fexpires_unix\x18\x02 \x01(\x03R\vexpiresUnix\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"X\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"{\n" +
 	"\aFlagUse\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04flag\x18\x02 \x01(\tR\x04flag\x12\x1f\n" +
 	"\vtype_errors\x18\x03 \x01(\rR\n" +
-	"typeErrors\"\xf8\x02\n" +
+	"typeErrors\x12!\n" +
+	"\fwithout_unit\x18\x04 \x01(\rR\vwithoutUnit\"\xf8\x02\n" +
 	"\tOpenCalls\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12\x14\n" +
@@ -12941,7 +13091,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 25)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 111)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 112)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -12977,307 +13127,309 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(*RegisterAck)(nil),                  // 31: dona.v1.RegisterAck
 	(*WatchConfigRequest)(nil),           // 32: dona.v1.WatchConfigRequest
 	(*ConfigSnapshot)(nil),               // 33: dona.v1.ConfigSnapshot
-	(*Boundaries)(nil),                   // 34: dona.v1.Boundaries
-	(*PreviewTarget)(nil),                // 35: dona.v1.PreviewTarget
-	(*LastResort)(nil),                   // 36: dona.v1.LastResort
-	(*LastResortEndpoint)(nil),           // 37: dona.v1.LastResortEndpoint
-	(*Endpoint)(nil),                     // 38: dona.v1.Endpoint
-	(*VariantWeight)(nil),                // 39: dona.v1.VariantWeight
-	(*Route)(nil),                        // 40: dona.v1.Route
-	(*SetWeightsRequest)(nil),            // 41: dona.v1.SetWeightsRequest
-	(*VariantShare)(nil),                 // 42: dona.v1.VariantShare
-	(*ResidencyPolicy)(nil),              // 43: dona.v1.ResidencyPolicy
-	(*FlagRule)(nil),                     // 44: dona.v1.FlagRule
-	(*FlagValue)(nil),                    // 45: dona.v1.FlagValue
-	(*Condition)(nil),                    // 46: dona.v1.Condition
-	(*Bucketing)(nil),                    // 47: dona.v1.Bucketing
-	(*SplitShare)(nil),                   // 48: dona.v1.SplitShare
-	(*TargetingRule)(nil),                // 49: dona.v1.TargetingRule
-	(*SetFlagRequest)(nil),               // 50: dona.v1.SetFlagRequest
-	(*FlagInfo)(nil),                     // 51: dona.v1.FlagInfo
-	(*StatsBatch)(nil),                   // 52: dona.v1.StatsBatch
-	(*CallAccount)(nil),                  // 53: dona.v1.CallAccount
-	(*RouteWatch)(nil),                   // 54: dona.v1.RouteWatch
-	(*RouteTest)(nil),                    // 55: dona.v1.RouteTest
-	(*RehearsalSettings)(nil),            // 56: dona.v1.RehearsalSettings
-	(*BakeSettings)(nil),                 // 57: dona.v1.BakeSettings
-	(*RehearsalReport)(nil),              // 58: dona.v1.RehearsalReport
-	(*Page)(nil),                         // 59: dona.v1.Page
-	(*RouteOpinions)(nil),                // 60: dona.v1.RouteOpinions
-	(*RoutingProblems)(nil),              // 61: dona.v1.RoutingProblems
-	(*CertificateProblem)(nil),           // 62: dona.v1.CertificateProblem
-	(*FlagUse)(nil),                      // 63: dona.v1.FlagUse
-	(*OpenCalls)(nil),                    // 64: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 65: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 66: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 67: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 68: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 69: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 70: dona.v1.StartRolloutRequest
-	(*ExploreLogin)(nil),                 // 71: dona.v1.ExploreLogin
-	(*RolloutStep)(nil),                  // 72: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 73: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 74: dona.v1.ControlRolloutRequest
-	(*Alert)(nil),                        // 75: dona.v1.Alert
-	(*RolloutStatus)(nil),                // 76: dona.v1.RolloutStatus
-	(*ReleaseSummary)(nil),               // 77: dona.v1.ReleaseSummary
-	(*BakeStatus)(nil),                   // 78: dona.v1.BakeStatus
-	(*AfterPromotionStatus)(nil),         // 79: dona.v1.AfterPromotionStatus
-	(*AnalysisResult)(nil),               // 80: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 81: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 82: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 83: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 84: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 85: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 86: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 87: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 88: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 89: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 90: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 91: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 92: dona.v1.StatusReply
-	(*ServiceHealth)(nil),                // 93: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 94: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 95: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 96: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 97: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 98: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 99: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 100: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 101: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 102: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 103: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 104: dona.v1.IngressRules
-	(*SharedService)(nil),                // 105: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 106: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 107: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 108: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 109: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 110: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 111: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 112: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 113: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 114: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 115: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 116: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 117: dona.v1.Comparison
-	(*SuspectedRoute)(nil),               // 118: dona.v1.SuspectedRoute
-	(*FailedRoute)(nil),                  // 119: dona.v1.FailedRoute
-	(*ComparedTraffic)(nil),              // 120: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 121: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 122: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 123: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 124: dona.v1.CallSample
-	(*ShapeChange)(nil),                  // 125: dona.v1.ShapeChange
-	(*ShapeObservation)(nil),             // 126: dona.v1.ShapeObservation
-	nil,                                  // 127: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 128: dona.v1.Boundaries.ByRegionEntry
-	(*ReleaseSummary_Evidence)(nil),      // 129: dona.v1.ReleaseSummary.Evidence
-	(*ReleaseSummary_Action)(nil),        // 130: dona.v1.ReleaseSummary.Action
-	nil,                                  // 131: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 132: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 133: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 134: dona.v1.Release.ConfigEntry
-	nil,                                  // 135: dona.v1.StatusReply.VariantImagesEntry
-	(*Plan)(nil),                         // 136: dona.v1.Plan
-	(*fieldmaskpb.FieldMask)(nil),        // 137: google.protobuf.FieldMask
-	(*structpb.Struct)(nil),              // 138: google.protobuf.Struct
+	(*ConnectionRules)(nil),              // 34: dona.v1.ConnectionRules
+	(*Boundaries)(nil),                   // 35: dona.v1.Boundaries
+	(*PreviewTarget)(nil),                // 36: dona.v1.PreviewTarget
+	(*LastResort)(nil),                   // 37: dona.v1.LastResort
+	(*LastResortEndpoint)(nil),           // 38: dona.v1.LastResortEndpoint
+	(*Endpoint)(nil),                     // 39: dona.v1.Endpoint
+	(*VariantWeight)(nil),                // 40: dona.v1.VariantWeight
+	(*Route)(nil),                        // 41: dona.v1.Route
+	(*SetWeightsRequest)(nil),            // 42: dona.v1.SetWeightsRequest
+	(*VariantShare)(nil),                 // 43: dona.v1.VariantShare
+	(*ResidencyPolicy)(nil),              // 44: dona.v1.ResidencyPolicy
+	(*FlagRule)(nil),                     // 45: dona.v1.FlagRule
+	(*FlagValue)(nil),                    // 46: dona.v1.FlagValue
+	(*Condition)(nil),                    // 47: dona.v1.Condition
+	(*Bucketing)(nil),                    // 48: dona.v1.Bucketing
+	(*SplitShare)(nil),                   // 49: dona.v1.SplitShare
+	(*TargetingRule)(nil),                // 50: dona.v1.TargetingRule
+	(*SetFlagRequest)(nil),               // 51: dona.v1.SetFlagRequest
+	(*FlagInfo)(nil),                     // 52: dona.v1.FlagInfo
+	(*StatsBatch)(nil),                   // 53: dona.v1.StatsBatch
+	(*CallAccount)(nil),                  // 54: dona.v1.CallAccount
+	(*RouteWatch)(nil),                   // 55: dona.v1.RouteWatch
+	(*RouteTest)(nil),                    // 56: dona.v1.RouteTest
+	(*RehearsalSettings)(nil),            // 57: dona.v1.RehearsalSettings
+	(*BakeSettings)(nil),                 // 58: dona.v1.BakeSettings
+	(*RehearsalReport)(nil),              // 59: dona.v1.RehearsalReport
+	(*Page)(nil),                         // 60: dona.v1.Page
+	(*RouteOpinions)(nil),                // 61: dona.v1.RouteOpinions
+	(*RoutingProblems)(nil),              // 62: dona.v1.RoutingProblems
+	(*CertificateProblem)(nil),           // 63: dona.v1.CertificateProblem
+	(*FlagUse)(nil),                      // 64: dona.v1.FlagUse
+	(*OpenCalls)(nil),                    // 65: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 66: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 67: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 68: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 69: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 70: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 71: dona.v1.StartRolloutRequest
+	(*ExploreLogin)(nil),                 // 72: dona.v1.ExploreLogin
+	(*RolloutStep)(nil),                  // 73: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 74: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 75: dona.v1.ControlRolloutRequest
+	(*Alert)(nil),                        // 76: dona.v1.Alert
+	(*RolloutStatus)(nil),                // 77: dona.v1.RolloutStatus
+	(*ReleaseSummary)(nil),               // 78: dona.v1.ReleaseSummary
+	(*BakeStatus)(nil),                   // 79: dona.v1.BakeStatus
+	(*AfterPromotionStatus)(nil),         // 80: dona.v1.AfterPromotionStatus
+	(*AnalysisResult)(nil),               // 81: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 82: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 83: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 84: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 85: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 86: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 87: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 88: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 89: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 90: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 91: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 92: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 93: dona.v1.StatusReply
+	(*ServiceHealth)(nil),                // 94: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 95: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 96: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 97: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 98: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 99: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 100: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 101: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 102: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 103: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 104: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 105: dona.v1.IngressRules
+	(*SharedService)(nil),                // 106: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 107: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 108: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 109: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 110: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 111: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 112: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 113: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 114: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 115: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 116: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 117: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 118: dona.v1.Comparison
+	(*SuspectedRoute)(nil),               // 119: dona.v1.SuspectedRoute
+	(*FailedRoute)(nil),                  // 120: dona.v1.FailedRoute
+	(*ComparedTraffic)(nil),              // 121: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 122: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 123: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 124: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 125: dona.v1.CallSample
+	(*ShapeChange)(nil),                  // 126: dona.v1.ShapeChange
+	(*ShapeObservation)(nil),             // 127: dona.v1.ShapeObservation
+	nil,                                  // 128: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 129: dona.v1.Boundaries.ByRegionEntry
+	(*ReleaseSummary_Evidence)(nil),      // 130: dona.v1.ReleaseSummary.Evidence
+	(*ReleaseSummary_Action)(nil),        // 131: dona.v1.ReleaseSummary.Action
+	nil,                                  // 132: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 133: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 134: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 135: dona.v1.Release.ConfigEntry
+	nil,                                  // 136: dona.v1.StatusReply.VariantImagesEntry
+	(*Plan)(nil),                         // 137: dona.v1.Plan
+	(*fieldmaskpb.FieldMask)(nil),        // 138: google.protobuf.FieldMask
+	(*structpb.Struct)(nil),              // 139: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	127, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	128, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
 	27,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
 	28,  // 2: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
-	38,  // 3: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	39,  // 4: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	44,  // 5: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	43,  // 6: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	136, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	39,  // 3: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	40,  // 4: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	45,  // 5: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	44,  // 6: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	137, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	5,   // 8: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	6,   // 9: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	36,  // 10: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	56,  // 11: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
-	35,  // 12: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
-	54,  // 13: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
-	34,  // 14: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
-	128, // 15: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
-	37,  // 16: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
-	39,  // 17: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
-	38,  // 18: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	7,   // 19: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
-	40,  // 20: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
-	42,  // 21: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	49,  // 22: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
-	0,   // 23: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	45,  // 24: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	46,  // 25: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
-	8,   // 26: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	47,  // 27: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
-	9,   // 28: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	46,  // 29: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	48,  // 30: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	47,  // 31: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	44,  // 32: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	51,  // 33: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	65,  // 34: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	66,  // 35: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	67,  // 36: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	68,  // 37: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	65,  // 38: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	64,  // 39: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	63,  // 40: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	61,  // 41: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
-	58,  // 42: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
-	53,  // 43: dona.v1.StatsBatch.account:type_name -> dona.v1.CallAccount
-	10,  // 44: dona.v1.CallAccount.state:type_name -> dona.v1.CallAccount.State
-	55,  // 45: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
-	57,  // 46: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
-	59,  // 47: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
-	60,  // 48: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
-	60,  // 49: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
-	62,  // 50: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	124, // 51: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
-	1,   // 52: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	11,  // 53: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	73,  // 54: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	72,  // 55: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	40,  // 56: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	71,  // 57: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
-	137, // 58: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
-	138, // 59: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	12,  // 60: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
-	13,  // 61: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	14,  // 62: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
-	16,  // 63: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	80,  // 64: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	72,  // 65: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	78,  // 66: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
-	79,  // 67: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
-	77,  // 68: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
-	15,  // 69: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
-	75,  // 70: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
-	75,  // 71: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
-	17,  // 72: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
-	129, // 73: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
-	130, // 74: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
-	19,  // 75: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
-	2,   // 76: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	20,  // 77: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
-	131, // 78: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	132, // 79: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	133, // 80: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	134, // 81: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	21,  // 82: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	70,  // 83: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	21,  // 84: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	22,  // 85: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	43,  // 86: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	138, // 87: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	138, // 88: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	33,  // 89: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	76,  // 90: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	81,  // 91: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	87,  // 92: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	101, // 93: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	102, // 94: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	105, // 95: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	100, // 96: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	99,  // 97: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	97,  // 98: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	135, // 99: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	38,  // 100: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	93,  // 101: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	94,  // 102: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	95,  // 103: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	96,  // 104: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	98,  // 105: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	23,  // 106: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	43,  // 107: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	138, // 108: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	138, // 109: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 110: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	68,  // 111: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	102, // 112: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	83,  // 113: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	85,  // 114: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	120, // 115: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	120, // 116: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	120, // 117: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	120, // 118: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	120, // 119: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	120, // 120: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	120, // 121: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	60,  // 122: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	119, // 123: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	118, // 124: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
-	28,  // 125: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
-	120, // 126: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
-	125, // 127: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
-	4,   // 128: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	122, // 129: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	122, // 130: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	121, // 131: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	122, // 132: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	122, // 133: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	123, // 134: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	4,   // 135: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	3,   // 136: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
-	126, // 137: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
-	125, // 138: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
-	24,  // 139: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
-	18,  // 140: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
-	26,  // 141: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	32,  // 142: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	52,  // 143: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	103, // 144: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	29,  // 145: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	50,  // 146: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	70,  // 147: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	74,  // 148: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	41,  // 149: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	82,  // 150: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	84,  // 151: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	86,  // 152: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	88,  // 153: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	89,  // 154: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	90,  // 155: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	91,  // 156: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	91,  // 157: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	113, // 158: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	106, // 159: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	108, // 160: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	110, // 161: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	111, // 162: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	112, // 163: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	115, // 164: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	31,  // 165: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	33,  // 166: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	69,  // 167: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	104, // 168: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	30,  // 169: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	25,  // 170: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	25,  // 171: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	76,  // 172: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	25,  // 173: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	83,  // 174: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	85,  // 175: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	87,  // 176: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	25,  // 177: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	25,  // 178: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	25,  // 179: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	92,  // 180: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	92,  // 181: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	114, // 182: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	107, // 183: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	109, // 184: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	25,  // 185: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	25,  // 186: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	25,  // 187: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	116, // 188: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	165, // [165:189] is the sub-list for method output_type
-	141, // [141:165] is the sub-list for method input_type
-	141, // [141:141] is the sub-list for extension type_name
-	141, // [141:141] is the sub-list for extension extendee
-	0,   // [0:141] is the sub-list for field type_name
+	37,  // 10: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
+	57,  // 11: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
+	36,  // 12: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
+	55,  // 13: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
+	35,  // 14: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
+	34,  // 15: dona.v1.ConfigSnapshot.connection:type_name -> dona.v1.ConnectionRules
+	129, // 16: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
+	38,  // 17: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	40,  // 18: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	39,  // 19: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	7,   // 20: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
+	41,  // 21: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
+	43,  // 22: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	50,  // 23: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	0,   // 24: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
+	46,  // 25: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	47,  // 26: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	8,   // 27: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
+	48,  // 28: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	9,   // 29: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
+	47,  // 30: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	49,  // 31: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	48,  // 32: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	45,  // 33: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	52,  // 34: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
+	66,  // 35: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	67,  // 36: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	68,  // 37: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	69,  // 38: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	66,  // 39: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	65,  // 40: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	64,  // 41: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	62,  // 42: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	59,  // 43: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
+	54,  // 44: dona.v1.StatsBatch.account:type_name -> dona.v1.CallAccount
+	10,  // 45: dona.v1.CallAccount.state:type_name -> dona.v1.CallAccount.State
+	56,  // 46: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
+	58,  // 47: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
+	60,  // 48: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
+	61,  // 49: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
+	61,  // 50: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
+	63,  // 51: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
+	125, // 52: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	1,   // 53: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	11,  // 54: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	74,  // 55: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	73,  // 56: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	41,  // 57: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	72,  // 58: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
+	138, // 59: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
+	139, // 60: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	12,  // 61: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	13,  // 62: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	14,  // 63: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
+	16,  // 64: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	81,  // 65: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	73,  // 66: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	79,  // 67: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
+	80,  // 68: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
+	78,  // 69: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
+	15,  // 70: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
+	76,  // 71: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
+	76,  // 72: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
+	17,  // 73: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
+	130, // 74: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
+	131, // 75: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
+	19,  // 76: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
+	2,   // 77: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	20,  // 78: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
+	132, // 79: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	133, // 80: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	134, // 81: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	135, // 82: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	21,  // 83: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	71,  // 84: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	21,  // 85: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	22,  // 86: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	44,  // 87: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	139, // 88: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	139, // 89: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	33,  // 90: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	77,  // 91: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	82,  // 92: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	88,  // 93: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	102, // 94: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	103, // 95: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	106, // 96: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	101, // 97: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	100, // 98: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	98,  // 99: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	136, // 100: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	39,  // 101: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	94,  // 102: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	95,  // 103: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	96,  // 104: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	97,  // 105: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	99,  // 106: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	23,  // 107: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	44,  // 108: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	139, // 109: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	139, // 110: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 111: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	69,  // 112: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	103, // 113: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	84,  // 114: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	86,  // 115: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	121, // 116: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	121, // 117: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	121, // 118: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	121, // 119: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	121, // 120: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	121, // 121: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	121, // 122: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	61,  // 123: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	120, // 124: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	119, // 125: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	28,  // 126: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
+	121, // 127: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
+	126, // 128: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
+	4,   // 129: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	123, // 130: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	123, // 131: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	122, // 132: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	123, // 133: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	123, // 134: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	124, // 135: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	4,   // 136: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	3,   // 137: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
+	127, // 138: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
+	126, // 139: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
+	24,  // 140: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
+	18,  // 141: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
+	26,  // 142: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	32,  // 143: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	53,  // 144: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	104, // 145: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	29,  // 146: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	51,  // 147: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	71,  // 148: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	75,  // 149: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	42,  // 150: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	83,  // 151: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	85,  // 152: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	87,  // 153: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	89,  // 154: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	90,  // 155: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	91,  // 156: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	92,  // 157: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	92,  // 158: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	114, // 159: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	107, // 160: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	109, // 161: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	111, // 162: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	112, // 163: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	113, // 164: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	116, // 165: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	31,  // 166: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	33,  // 167: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	70,  // 168: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	105, // 169: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	30,  // 170: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	25,  // 171: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	25,  // 172: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	77,  // 173: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	25,  // 174: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	84,  // 175: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	86,  // 176: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	88,  // 177: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	25,  // 178: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	25,  // 179: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	25,  // 180: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	93,  // 181: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	93,  // 182: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	115, // 183: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	108, // 184: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	110, // 185: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	25,  // 186: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	25,  // 187: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	25,  // 188: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	117, // 189: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	166, // [166:190] is the sub-list for method output_type
+	142, // [142:166] is the sub-list for method input_type
+	142, // [142:142] is the sub-list for extension type_name
+	142, // [142:142] is the sub-list for extension extendee
+	0,   // [0:142] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -13287,23 +13439,23 @@ func file_dona_v1_control_proto_init() {
 	}
 	file_dona_v1_plan_proto_init()
 	file_dona_v1_control_proto_msgTypes[1].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[21].OneofWrappers = []any{
+	file_dona_v1_control_proto_msgTypes[22].OneofWrappers = []any{
 		(*Condition_Attribute)(nil),
 		(*Condition_Segment)(nil),
 		(*Condition_Flag)(nil),
 		(*Condition_BasisPoints)(nil),
 	}
-	file_dona_v1_control_proto_msgTypes[27].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[45].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[61].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[65].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[28].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[46].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[62].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[66].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
 			NumEnums:      25,
-			NumMessages:   111,
+			NumMessages:   112,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

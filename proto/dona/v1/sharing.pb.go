@@ -21,6 +21,56 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Whether the service admits callers without a certificate.
+type CallerList_Plaintext int32
+
+const (
+	CallerList_PLAINTEXT_UNSPECIFIED CallerList_Plaintext = 0 // only a server whose own configuration says so
+	CallerList_PLAINTEXT_ALLOWED     CallerList_Plaintext = 1 // the service serves plaintext, and no admin has forbidden that
+	CallerList_PLAINTEXT_FORBIDDEN   CallerList_Plaintext = 2 // no server does
+)
+
+// Enum value maps for CallerList_Plaintext.
+var (
+	CallerList_Plaintext_name = map[int32]string{
+		0: "PLAINTEXT_UNSPECIFIED",
+		1: "PLAINTEXT_ALLOWED",
+		2: "PLAINTEXT_FORBIDDEN",
+	}
+	CallerList_Plaintext_value = map[string]int32{
+		"PLAINTEXT_UNSPECIFIED": 0,
+		"PLAINTEXT_ALLOWED":     1,
+		"PLAINTEXT_FORBIDDEN":   2,
+	}
+)
+
+func (x CallerList_Plaintext) Enum() *CallerList_Plaintext {
+	p := new(CallerList_Plaintext)
+	*p = x
+	return p
+}
+
+func (x CallerList_Plaintext) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (CallerList_Plaintext) Descriptor() protoreflect.EnumDescriptor {
+	return file_dona_v1_sharing_proto_enumTypes[0].Descriptor()
+}
+
+func (CallerList_Plaintext) Type() protoreflect.EnumType {
+	return &file_dona_v1_sharing_proto_enumTypes[0]
+}
+
+func (x CallerList_Plaintext) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use CallerList_Plaintext.Descriptor instead.
+func (CallerList_Plaintext) EnumDescriptor() ([]byte, []int) {
+	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{1, 0}
+}
+
 type WatchCallersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -76,9 +126,12 @@ type CallerList struct {
 	Revoked   []*RevokedIdentity `protobuf:"bytes,3,rep,name=revoked,proto3" json:"revoked,omitempty"`
 	// The host cannot read its store, so a list from another host may be newer. The stream ends
 	// after this message.
-	Stale         bool `protobuf:"varint,4,opt,name=stale,proto3" json:"stale,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Stale     bool                 `protobuf:"varint,4,opt,name=stale,proto3" json:"stale,omitempty"`
+	Plaintext CallerList_Plaintext `protobuf:"varint,5,opt,name=plaintext,proto3,enum=dona.v1.CallerList_Plaintext" json:"plaintext,omitempty"`
+	// The requests of the service's health check, which has no identity.
+	HealthRequests []*HealthRequest `protobuf:"bytes,6,rep,name=health_requests,json=healthRequests,proto3" json:"health_requests,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CallerList) Reset() {
@@ -139,6 +192,73 @@ func (x *CallerList) GetStale() bool {
 	return false
 }
 
+func (x *CallerList) GetPlaintext() CallerList_Plaintext {
+	if x != nil {
+		return x.Plaintext
+	}
+	return CallerList_PLAINTEXT_UNSPECIFIED
+}
+
+func (x *CallerList) GetHealthRequests() []*HealthRequest {
+	if x != nil {
+		return x.HealthRequests
+	}
+	return nil
+}
+
+// A GET or HEAD request, or a call of /grpc.health.v1.Health/Check.
+type HealthRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`                                         // escaped, and without a query
+	ReadsResponse bool                   `protobuf:"varint,2,opt,name=reads_response,json=readsResponse,proto3" json:"reads_response,omitempty"` // the check requires the response's headers and body, and not only its status
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HealthRequest) Reset() {
+	*x = HealthRequest{}
+	mi := &file_dona_v1_sharing_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HealthRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HealthRequest) ProtoMessage() {}
+
+func (x *HealthRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_sharing_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HealthRequest.ProtoReflect.Descriptor instead.
+func (*HealthRequest) Descriptor() ([]byte, []int) {
+	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *HealthRequest) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *HealthRequest) GetReadsResponse() bool {
+	if x != nil {
+		return x.ReadsResponse
+	}
+	return false
+}
+
 type RevokedIdentity struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	SpiffeIdSha256 []byte                 `protobuf:"bytes,1,opt,name=spiffe_id_sha256,json=spiffeIdSha256,proto3" json:"spiffe_id_sha256,omitempty"`
@@ -152,7 +272,7 @@ type RevokedIdentity struct {
 
 func (x *RevokedIdentity) Reset() {
 	*x = RevokedIdentity{}
-	mi := &file_dona_v1_sharing_proto_msgTypes[2]
+	mi := &file_dona_v1_sharing_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -164,7 +284,7 @@ func (x *RevokedIdentity) String() string {
 func (*RevokedIdentity) ProtoMessage() {}
 
 func (x *RevokedIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_sharing_proto_msgTypes[2]
+	mi := &file_dona_v1_sharing_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -177,7 +297,7 @@ func (x *RevokedIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokedIdentity.ProtoReflect.Descriptor instead.
 func (*RevokedIdentity) Descriptor() ([]byte, []int) {
-	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{2}
+	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *RevokedIdentity) GetSpiffeIdSha256() []byte {
@@ -200,13 +320,22 @@ const file_dona_v1_sharing_proto_rawDesc = "" +
 	"\n" +
 	"\x15dona/v1/sharing.proto\x12\adona.v1\"/\n" +
 	"\x13WatchCallersRequest\x12\x18\n" +
-	"\aservice\x18\x01 \x01(\tR\aservice\"\x8e\x01\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\"\xe4\x02\n" +
 	"\n" +
 	"CallerList\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
 	"\tconsumers\x18\x02 \x03(\tR\tconsumers\x122\n" +
 	"\arevoked\x18\x03 \x03(\v2\x18.dona.v1.RevokedIdentityR\arevoked\x12\x14\n" +
-	"\x05stale\x18\x04 \x01(\bR\x05stale\"d\n" +
+	"\x05stale\x18\x04 \x01(\bR\x05stale\x12;\n" +
+	"\tplaintext\x18\x05 \x01(\x0e2\x1d.dona.v1.CallerList.PlaintextR\tplaintext\x12?\n" +
+	"\x0fhealth_requests\x18\x06 \x03(\v2\x16.dona.v1.HealthRequestR\x0ehealthRequests\"V\n" +
+	"\tPlaintext\x12\x19\n" +
+	"\x15PLAINTEXT_UNSPECIFIED\x10\x00\x12\x15\n" +
+	"\x11PLAINTEXT_ALLOWED\x10\x01\x12\x17\n" +
+	"\x13PLAINTEXT_FORBIDDEN\x10\x02\"J\n" +
+	"\rHealthRequest\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12%\n" +
+	"\x0ereads_response\x18\x02 \x01(\bR\rreadsResponse\"d\n" +
 	"\x0fRevokedIdentity\x12(\n" +
 	"\x10spiffe_id_sha256\x18\x01 \x01(\fR\x0espiffeIdSha256\x12'\n" +
 	"\x0freinstated_unix\x18\x02 \x01(\x03R\x0ereinstatedUnix2N\n" +
@@ -226,21 +355,26 @@ func file_dona_v1_sharing_proto_rawDescGZIP() []byte {
 	return file_dona_v1_sharing_proto_rawDescData
 }
 
-var file_dona_v1_sharing_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_dona_v1_sharing_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_dona_v1_sharing_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_dona_v1_sharing_proto_goTypes = []any{
-	(*WatchCallersRequest)(nil), // 0: dona.v1.WatchCallersRequest
-	(*CallerList)(nil),          // 1: dona.v1.CallerList
-	(*RevokedIdentity)(nil),     // 2: dona.v1.RevokedIdentity
+	(CallerList_Plaintext)(0),   // 0: dona.v1.CallerList.Plaintext
+	(*WatchCallersRequest)(nil), // 1: dona.v1.WatchCallersRequest
+	(*CallerList)(nil),          // 2: dona.v1.CallerList
+	(*HealthRequest)(nil),       // 3: dona.v1.HealthRequest
+	(*RevokedIdentity)(nil),     // 4: dona.v1.RevokedIdentity
 }
 var file_dona_v1_sharing_proto_depIdxs = []int32{
-	2, // 0: dona.v1.CallerList.revoked:type_name -> dona.v1.RevokedIdentity
-	0, // 1: dona.v1.Sharing.WatchCallers:input_type -> dona.v1.WatchCallersRequest
-	1, // 2: dona.v1.Sharing.WatchCallers:output_type -> dona.v1.CallerList
-	2, // [2:3] is the sub-list for method output_type
-	1, // [1:2] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	4, // 0: dona.v1.CallerList.revoked:type_name -> dona.v1.RevokedIdentity
+	0, // 1: dona.v1.CallerList.plaintext:type_name -> dona.v1.CallerList.Plaintext
+	3, // 2: dona.v1.CallerList.health_requests:type_name -> dona.v1.HealthRequest
+	1, // 3: dona.v1.Sharing.WatchCallers:input_type -> dona.v1.WatchCallersRequest
+	2, // 4: dona.v1.Sharing.WatchCallers:output_type -> dona.v1.CallerList
+	4, // [4:5] is the sub-list for method output_type
+	3, // [3:4] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_sharing_proto_init() }
@@ -253,13 +387,14 @@ func file_dona_v1_sharing_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_sharing_proto_rawDesc), len(file_dona_v1_sharing_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   3,
+			NumEnums:      1,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_dona_v1_sharing_proto_goTypes,
 		DependencyIndexes: file_dona_v1_sharing_proto_depIdxs,
+		EnumInfos:         file_dona_v1_sharing_proto_enumTypes,
 		MessageInfos:      file_dona_v1_sharing_proto_msgTypes,
 	}.Build()
 	File_dona_v1_sharing_proto = out.File

@@ -559,9 +559,11 @@ type EndpointState struct {
 	Failure      string                 `protobuf:"bytes,13,opt,name=failure,proto3" json:"failure,omitempty"`                      // why it has failed or, if it only drains, why it is not healthy yet
 	Misplaced    bool                   `protobuf:"varint,14,opt,name=misplaced,proto3" json:"misplaced,omitempty"`                 // its address lies only in other regions' networks, so the head does not count it as live
 	// Snapshots with a higher version have this registration. If it is absent, it is estimated.
-	AfterVersion  *uint64 `protobuf:"varint,15,opt,name=after_version,json=afterVersion,proto3,oneof" json:"after_version,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AfterVersion   *uint64 `protobuf:"varint,15,opt,name=after_version,json=afterVersion,proto3,oneof" json:"after_version,omitempty"`
+	Tcp            bool    `protobuf:"varint,16,opt,name=tcp,proto3" json:"tcp,omitempty"`
+	ExposedAddress string  `protobuf:"bytes,17,opt,name=exposed_address,json=exposedAddress,proto3" json:"exposed_address,omitempty"` // where the application is reachable without mTLS
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *EndpointState) Reset() {
@@ -697,6 +699,20 @@ func (x *EndpointState) GetAfterVersion() uint64 {
 		return *x.AfterVersion
 	}
 	return 0
+}
+
+func (x *EndpointState) GetTcp() bool {
+	if x != nil {
+		return x.Tcp
+	}
+	return false
+}
+
+func (x *EndpointState) GetExposedAddress() string {
+	if x != nil {
+		return x.ExposedAddress
+	}
+	return ""
 }
 
 // svc/<service>/lastresort. Best-effort.
@@ -2910,7 +2926,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x12\n" +
 	"\x04live\x18\x03 \x01(\rR\x04live\x12$\n" +
 	"\x0eempty_since_ms\x18\x04 \x01(\x03R\femptySinceMs\x12#\n" +
-	"\rbeside_others\x18\x05 \x01(\bR\fbesideOthers\"\xc3\x04\n" +
+	"\rbeside_others\x18\x05 \x01(\bR\fbesideOthers\"\xfe\x04\n" +
 	"\rEndpointState\x12-\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12;\n" +
 	"\x06labels\x18\x02 \x03(\v2#.state.v1.EndpointState.LabelsEntryR\x06labels\x12\x1a\n" +
@@ -2931,7 +2947,9 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"release_id\x18\f \x01(\tR\treleaseId\x12\x18\n" +
 	"\afailure\x18\r \x01(\tR\afailure\x12\x1c\n" +
 	"\tmisplaced\x18\x0e \x01(\bR\tmisplaced\x12(\n" +
-	"\rafter_version\x18\x0f \x01(\x04H\x00R\fafterVersion\x88\x01\x01\x1a9\n" +
+	"\rafter_version\x18\x0f \x01(\x04H\x00R\fafterVersion\x88\x01\x01\x12\x10\n" +
+	"\x03tcp\x18\x10 \x01(\bR\x03tcp\x12'\n" +
+	"\x0fexposed_address\x18\x11 \x01(\tR\x0eexposedAddress\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x10\n" +

@@ -78,6 +78,7 @@ type Endpoint struct {
 	Variant string // the version that the endpoint runs
 	Region  string // may be empty
 	Zone    string // may be empty
+	MTLS    bool   // it accepts mTLS, and presents the service's SVID
 }
 
 // Result is the outcome of one decision. When Err is not nil there is no

@@ -211,7 +211,7 @@ func (c *compiler) addEndpoint(e *donav1.Endpoint, key string, loads *plan.Loads
 		p.variants = append(p.variants, variant{name: c.intern(e.GetVariant())})
 	}
 	p.endpoints = append(p.endpoints, Endpoint{ID: e.GetId(), Address: e.GetAddress(),
-		Variant: c.intern(e.GetVariant()), Region: c.intern(e.GetRegion()), Zone: c.intern(e.GetZone())})
+		Variant: c.intern(e.GetVariant()), Region: c.intern(e.GetRegion()), Zone: c.intern(e.GetZone()), MTLS: e.GetMtls()})
 	d := detail{load: loads.Get(key), variant: i, weight: e.GetLbWeight()}
 	d.excluded = d.weight > 0 && plan.WeightsOf(p.plan, e) == 0
 	d.zoneShare = d.excluded && plan.SelectsInZone(p.plan, p.zone, e)
