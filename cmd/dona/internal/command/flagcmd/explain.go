@@ -197,6 +197,7 @@ type endpointJSON struct {
 	Variant string `json:"variant"`
 	Region  string `json:"region,omitempty"`
 	Zone    string `json:"zone,omitempty"`
+	MTLS    bool   `json:"mtls,omitempty"`
 }
 
 type decisionJSON struct {
