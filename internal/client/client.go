@@ -38,6 +38,8 @@ type Client struct {
 	success   atomic.Pointer[hostSuccess] // nil unless a watch may be waiting for it
 	responded atomic.Bool                 // a host with a store has responded since Dial
 
+	isWorkload atomic.Pointer[bool] // nil until hasWorkloadIdentity has seen an SVID
+
 	stopped atomic.Bool // picks fail, because the client was closed while there were boundaries
 	closing []*Service  // the services when Close began
 

@@ -19,9 +19,6 @@ func (i *Ingress) newUpstream(name string) *ingressUpstream {
 }
 
 func (i *Ingress) closeIdleConnections() {
-	if i.config.Transport != nil {
-		return // it belongs to the application
-	}
 	upstreams := cmp.Or(i.routes.Load(), &ingressRoutes{}).upstreams
 	if i.only != nil {
 		upstreams = map[string]*ingressUpstream{i.config.Service: i.only}

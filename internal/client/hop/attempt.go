@@ -16,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/internal/client/hop/purpose"
 	"github.com/dodona-project/dodona/internal/client/hop/reqkind"
 	"github.com/dodona-project/dodona/internal/client/inflight"
+	"github.com/dodona-project/dodona/internal/client/mtls"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 )
 
@@ -35,6 +36,7 @@ type attempt struct {
 	connecting   atomic.Bool
 	upgraded     atomic.Bool
 	received     atomic.Bool // part of the response body has arrived
+	overMTLS     bool        // with the client's identity
 	refused      bool        // the endpoint refused the connection
 	reached      bool        // the endpoint accepted the request, but sent no valid response
 	grpcRequest  bool        // the request is gRPC or gRPC-Web
@@ -44,7 +46,7 @@ type attempt struct {
 	preselected  bool        // the sampler has decided before the request was sent
 	selected     bool        // its decision
 
-	borrowsHeader bool // out has the application's header map
+	borrowsHeader bool // out has the header map of the application, or of an earlier attempt
 	closesToAbort bool // closing the response body interrupts a read, and costs less than a context
 
 	body io.ReadCloser
@@ -74,8 +76,13 @@ func (a *attempt) recycle() {
 // may be sent to another endpoint.
 func (a *attempt) send(base http.RoundTripper, body io.ReadCloser) (resp *http.Response, retry bool, err error) {
 	a.Purpose = a.hop.Purpose
-	_, ownTransport := base.(*reusePolicy)
-	out := a.outgoing(body, ownTransport)
+	if base, err = a.chooseTransport(base); err != nil {
+		a.Pick.Cancel()
+		a.hop.exhausted = true
+		closeBody(body)
+		return nil, false, err
+	}
+	out := a.outgoing(body, !isSupplied(base))
 	a.hop.Service.renewConnections(base, a.Pick.Endpoint.Address)
 	a.hop.Service.Calls().Begin(&a.call)
 	if resp, err = a.roundTrip(base, out); err == nil {
@@ -91,6 +98,10 @@ func (a *attempt) send(base http.RoundTripper, body io.ReadCloser) (resp *http.R
 	}
 	var op *net.OpError
 	unsent := a.connecting.Load() || errors.As(err, &op) && op.Op == "dial"
+	if a.overMTLS {
+		unsent = unsent || mtls.RejectedCertificate(err)
+		err = mtls.Explain(err, a.hop.Service.Name())
+	}
 	// With TLS, other errors may come from the handshake.
 	a.reached = !unsent && (out.URL.Scheme != "https" || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || strings.Contains(err.Error(), "malformed"))
 	a.hop.exhausted = how == inflight.Unreachable && inflight.Exhausted(err)
@@ -151,8 +162,10 @@ func (a *attempt) outgoing(body io.ReadCloser, ownTransport bool) *http.Request 
 	} else {
 		a.call.Route = routes.HTTP(req.Method, req.URL.Path)
 	}
-	if req.URL.Scheme == "https" && !safeMethod(req.Method) {
-		// Handshake errors have no type that shows that nothing was sent.
+	usesTLS := a.overMTLS || req.URL.Scheme == "https"
+	usesHandshake := ownTransport && (a.overMTLS || h.Inbound != nil)
+	if usesTLS && !usesHandshake && !safeMethod(req.Method) {
+		// The handshake errors of net/http have no type that shows that nothing was sent.
 		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 			GetConn: func(string) { a.connecting.Store(true) },
 			GotConn: func(httptrace.GotConnInfo) { a.connecting.Store(false) },
@@ -160,7 +173,8 @@ func (a *attempt) outgoing(body io.ReadCloser, ownTransport bool) *http.Request 
 	}
 	a.out = *req.WithContext(ctx)
 	out := &a.out
-	a.borrowsHeader = h.Inbound == nil
+	a.borrowsHeader = h.Inbound == nil || h.sent // an earlier attempt may still be reading the map
+	h.sent = true
 	if !ownTransport {
 		a.writableHeader() // the application's base transport may add to it
 	}
@@ -174,6 +188,9 @@ func (a *attempt) outgoing(body io.ReadCloser, ownTransport bool) *http.Request 
 	}
 	a.url = *req.URL
 	a.url.Host = a.Pick.Endpoint.Address
+	if a.overMTLS && a.url.Scheme == "http" {
+		a.url.Scheme = "https"
+	}
 	out.URL, out.Body = &a.url, body
 	if uploads {
 		a.upload = &upload{body: body, call: &a.call, ctx: ctx}
@@ -185,7 +202,7 @@ func (a *attempt) outgoing(body io.ReadCloser, ownTransport bool) *http.Request 
 	return out
 }
 
-// writableHeader returns the header for the endpoint. It copies the application's own first.
+// writableHeader returns the header for the endpoint. It copies a borrowed one first.
 func (a *attempt) writableHeader() http.Header {
 	if a.borrowsHeader {
 		a.borrowsHeader = false

@@ -7,12 +7,13 @@ import (
 )
 
 // setUnitHeader replaces or removes the header, because the endpoint trusts this process, and not
-// the client whose headers it may have copied. It writes only a change: an earlier attempt of an
-// ingress may still be reading the same map.
+// the client whose headers it may have copied. It writes only a change, which may copy the map.
 func (a *attempt) setUnitHeader() {
 	h, header := a.hop, a.out.Header
 	var want []string
-	if h.Service.Client().ForwardsUnit() && h.Request.Unit != "" {
+	// An endpoint that advertises mTLS removes the header before the application sees it.
+	forwards := h.Service.Client().ForwardsUnit() || a.overMTLS && a.Pick.Endpoint.MTLS
+	if forwards && h.Request.Unit != "" {
 		want = []string{protocol.EncodeUnit(h.Request.Unit)}
 	}
 	switch {

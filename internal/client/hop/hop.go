@@ -36,6 +36,7 @@ type Hop struct {
 	ServiceTimeout, NoUploadTimeout bool // as in dona.IngressConfig
 	DetectScripts                   bool // set Exchange.IsScript also while calls are not sampled
 
+	sent        bool              // an attempt has begun
 	copied      bool              // the old version has had a copy
 	ReadOnly    bool              // the response is from an old version, which must not get the caller's writes
 	Test        *donav1.RouteTest // that has moved or copied the request
@@ -43,7 +44,7 @@ type Hop struct {
 
 	// The state of the latest attempt.
 	Purpose   purpose.Purpose
-	exhausted bool // it failed because the caller lacks a resource
+	exhausted bool // it failed because the caller lacks a resource, or cannot use the endpoint's protocol
 	Endpoint  decide.Endpoint
 	attempts  int
 }

@@ -35,7 +35,8 @@ type transport struct {
 	client *client.Client
 	config TransportConfig
 	plain  http.RoundTripper
-	https  sync.Map // *Service to its http.RoundTripper
+
+	http, https sync.Map // by the URL's scheme: *Service to its *serviceTransport
 }
 
 func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
@@ -52,17 +53,28 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if t.config.Base == nil {
 		h.Service.ProbeSilent()
 	}
-	if t.client.Options().UsesMTLSTo(h.Service.Name()) {
-		return t.sendOverMTLS(h, req)
+	byService := &t.http
+	if req.URL.Scheme == "https" {
+		byService = &t.https
 	}
-	if req.URL.Scheme != "https" {
-		return h.Send(t.plain, req, nil)
-	}
-	base, ok := t.https.Load(h.Service)
+	base, ok := byService.Load(service)
 	if !ok {
-		base, _ = t.https.LoadOrStore(h.Service, t.newHTTPS(h.Service.Name()))
+		base, _ = byService.LoadOrStore(service, t.newBase(service.Service, req.URL.Scheme))
 	}
-	return h.Send(base.(http.RoundTripper), req, nil)
+	return h.Send(base.(*serviceTransport), req, nil)
+}
+
+func (t *transport) newBase(s *client.Service, scheme string) *serviceTransport {
+	base, config := newServiceTransport(s, t.plain), s.MTLSConfig()
+	if scheme == "https" {
+		base.RoundTripper = t.newHTTPS(s.Name())
+	}
+	if t.config.Base != nil {
+		base.secureSupplied(t.config.Base, config, "TransportConfig.Base", "wrap the result of Client.Transport instead")
+	} else if config != nil {
+		base.secureHTTP1(defaultIdleTimeout, func(idle time.Duration) http.RoundTripper { return dialingTLS(direct(idle), config) })
+	}
+	return base
 }
 
 func (t *transport) newHTTPS(service string) http.RoundTripper {
@@ -75,7 +87,10 @@ func (t *transport) newHTTPS(service string) http.RoundTripper {
 // CloseIdleConnections closes those of the base, for http.Client.
 func (t *transport) CloseIdleConnections() {
 	closeIdle(t.plain)
+	for _, base := range t.http.Range {
+		base.(*serviceTransport).closeIdleMTLS()
+	}
 	for _, base := range t.https.Range {
-		closeIdle(base.(http.RoundTripper))
+		base.(*serviceTransport).CloseIdleConnections()
 	}
 }

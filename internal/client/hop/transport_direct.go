@@ -45,8 +45,8 @@ type detourError struct{ text string }
 func (e *detourError) Error() string { return e.text }
 
 func (a *attempt) roundTrip(base http.RoundTripper, req *http.Request) (*http.Response, error) {
-	t, isSupplied := base.(*suppliedTransport)
-	if !isSupplied {
+	t, ok := base.(*suppliedTransport)
+	if !ok {
 		return base.RoundTrip(req)
 	}
 	h, setting := a.hop, "TransportConfig.Base"

@@ -23,44 +23,94 @@ type ProxyConfig struct {
 	Plaintext   func(idleTimeout time.Duration) http.RoundTripper
 }
 
-// ProxyTransport holds a proxy's connections to one service. Services do not share them,
-// because a TLS connection is verified for one service only.
+// TLSPool is a result of ProxyConfig.Plaintext that can also use TLS.
+type TLSPool interface {
+	// UseTLS is called before the first request. The pool must connect with [Handshake].
+	UseTLS(config *tls.Config)
+}
+
+// ProxyTransport holds a proxy's connections to one service.
 type ProxyTransport struct {
-	Scheme       string
+	Scheme       string            // for the endpoints that are not called over mTLS
 	HTTP1, HTTP2 http.RoundTripper // the base for [Hop.Send]
 }
 
-// NewProxyTransport uses mTLS if the client's options require it, unless c sets Transport or TLS.
+const plaintextOnly = "this listener does not use the client's identity, because it comes from dona proxy --join or its " +
+	"IngressConfig.TLS returns nil; call the service with dona run --call, or remove IngressConfig.TLS"
+
+// NewProxyTransport returns the transports for a service. c.TLS applies only to the endpoints that are
+// not called over mTLS, because it could not verify an SVID. If it returns nil, no endpoint is.
 func NewProxyTransport(s *client.Service, c ProxyConfig) ProxyTransport {
-	base := supplied(c.Transport)
-	t := ProxyTransport{Scheme: "http", HTTP1: base, HTTP2: base}
-	if base != nil {
-		return t
+	identity := s.MTLSConfig()
+	if c.Transport != nil {
+		base := newServiceTransport(s, supplied(c.Transport))
+		base.secureSupplied(c.Transport, identity, "IngressConfig.Transport", "remove it")
+		return ProxyTransport{Scheme: "http", HTTP1: base, HTTP2: base}
 	}
 	s.ProbeSilent()
-	config := s.MTLSConfig()
+	scheme, idleTimeout := "http", max(cmp.Or(c.IdleTimeout, defaultIdleTimeout), 0)
+	var config *tls.Config
 	if c.TLS != nil {
 		config = c.TLS(s.Name()).Clone()
 	}
 	if config != nil {
-		t.Scheme, config.ServerName, config.NextProtos = "https", cmp.Or(config.ServerName, s.Name()), nil
+		scheme, config.ServerName, config.NextProtos = "https", cmp.Or(config.ServerName, s.Name()), nil
 	}
-	newPool := func(idle time.Duration) http.RoundTripper { return IgnoringEnvironment(c.Plaintext(idle)) }
-	if c.Plaintext == nil || config != nil {
-		newPool = func(idle time.Duration) http.RoundTripper { return proxyHTTP1(config, idle) }
+	http1 := newServiceTransport(s, newReusePolicy(idleTimeout, c.http1Pools(config)))
+	http2 := newServiceTransport(s, proxyHTTP2Pools(config))
+	if c.TLS != nil {
+		http1.choice.Always = false
+		if config == nil {
+			http1.choice.Obstacle = plaintextOnly
+		}
+		http2.choice = http1.choice
 	}
-	t.HTTP1 = newReusePolicy(max(cmp.Or(c.IdleTimeout, defaultIdleTimeout), 0), newPool)
-	t.HTTP2 = newHTTP2Pools(func(idle time.Duration) http.RoundTripper { return proxyHTTP2(config, idle) })
-	return t
+	if identity != nil {
+		http1.secureHTTP1(idleTimeout, c.http1Pools(identity))
+		http2.advertised = proxyHTTP2Pools(identity)
+		http2.unadvertised = http2.advertised
+	}
+	return ProxyTransport{Scheme: scheme, HTTP1: http1, HTTP2: http2}
 }
 
-// CloseIdleConnections closes those of both protocols.
+// http1Pools returns the constructor of HTTP/1.1 pools. config is nil for plaintext.
+func (c ProxyConfig) http1Pools(config *tls.Config) func(time.Duration) http.RoundTripper {
+	return func(idle time.Duration) http.RoundTripper {
+		if c.Plaintext == nil {
+			return proxyHTTP1(config, idle)
+		}
+		pool := c.Plaintext(idle)
+		if config == nil {
+			return IgnoringEnvironment(pool)
+		}
+		if secure, ok := pool.(TLSPool); ok {
+			secure.UseTLS(config)
+			return pool
+		}
+		return proxyHTTP1(config, idle)
+	}
+}
+
+// CloseIdleConnections closes those of both protocols, except in an application's own transport.
 func (t *ProxyTransport) CloseIdleConnections() {
-	closeIdle(t.HTTP1)
-	closeIdle(t.HTTP2)
+	for _, base := range []http.RoundTripper{t.HTTP1, t.HTTP2} {
+		if service, ok := base.(*serviceTransport); ok && isSupplied(service.RoundTripper) {
+			service.closeIdleMTLS()
+		} else {
+			closeIdle(base)
+		}
+	}
+}
+
+func proxyHTTP2Pools(config *tls.Config) http.RoundTripper {
+	return newHTTP2Pools(func(idle time.Duration) http.RoundTripper { return proxyHTTP2(config, idle) })
 }
 
 func proxyHTTP2(config *tls.Config, idleTimeout time.Duration) *http.Transport {
+	if config != nil {
+		config = config.Clone()
+		config.NextProtos = []string{"h2"}
+	}
 	http2 := proxyHTTP1(config, idleTimeout)
 	http2.DialContext, http2.Protocols = (&net.Dialer{Timeout: connectTimeout}).DialContext, &http.Protocols{}
 	http2.Protocols.SetHTTP2(config != nil)
@@ -69,8 +119,7 @@ func proxyHTTP2(config *tls.Config, idleTimeout time.Duration) *http.Transport {
 }
 
 func proxyHTTP1(config *tls.Config, idleTimeout time.Duration) *http.Transport {
-	t := direct(idleTimeout)
-	t.TLSClientConfig, t.TLSHandshakeTimeout = config.Clone(), connectTimeout
+	t := dialingTLS(direct(idleTimeout), config)
 	t.MaxIdleConnsPerHost, t.DisableCompression = proxyIdleConns, true
 	t.WriteBufferSize = headerBuffer
 	return t

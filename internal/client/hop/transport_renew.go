@@ -52,6 +52,11 @@ func supplied(transport http.RoundTripper) http.RoundTripper {
 	return &suppliedTransport{RoundTripper: transport}
 }
 
+func isSupplied(transport http.RoundTripper) bool {
+	_, ok := transport.(*suppliedTransport)
+	return ok
+}
+
 func (t *suppliedTransport) renew(_ string, returned inflight.Moment) {
 	if inflight.Moment(t.renewed.Load()) >= returned {
 		return

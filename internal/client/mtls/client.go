@@ -49,6 +49,19 @@ func ClientConfig(source identity.Source, service string) *tls.Config {
 	return config
 }
 
+// IsWorkload reports whether the source has the identity of a service.
+func IsWorkload(source identity.Source) (bool, error) {
+	id, err := ownID(source)
+	return serviceOf(id) != "", err
+}
+
+// RejectedCertificate reports whether the endpoint has ended the handshake because of this client's
+// certificate. With TLS 1.3, that arrives in place of the first response.
+func RejectedCertificate(err error) bool {
+	_, alert, found := strings.Cut(err.Error(), "remote error: tls: ")
+	return found && strings.Contains(alert, "certificate")
+}
+
 // checkSVID rejects an expired SVID, because the peer's alert would not explain the failure.
 func checkSVID(source identity.Source) error {
 	svid, err := source.GetX509SVID()
@@ -66,7 +79,7 @@ func Explain(err error, service string) error {
 	switch {
 	case err == nil:
 	case strings.Contains(err.Error(), "does not look like a TLS handshake"):
-		return fmt.Errorf("this client requires mTLS, but an endpoint of %s serves only plaintext: %w", service, err)
+		return fmt.Errorf("this call requires mTLS, but an endpoint of %s serves only plaintext: %w", service, err)
 	case strings.Contains(err.Error(), "remote error: tls: bad certificate"):
 		return fmt.Errorf("an endpoint of %s has rejected this client's certificate, which may be revoked: %w", service, err)
 	}

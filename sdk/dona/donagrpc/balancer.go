@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/resolver"
 
 	"github.com/dodona-project/dodona/internal/client/inflight"
@@ -24,17 +25,18 @@ func (balancerBuilder) Build(cc balancer.ClientConn, _ balancer.BuildOptions) ba
 // snapshot. gRPC calls its methods and listeners one after the other. What a
 // connection that becomes ready costs does not depend on how many there are.
 type connections struct {
-	cc        balancer.ClientConn
-	found     *found                   // nil before the first
-	byAddress map[string]*connection   // shared with pickers: replaced, never changed
-	unready   map[*connection]struct{} // of them
-	waiting   int                      // of those that are unready: they have not failed
+	cc       balancer.ClientConn
+	found    *found                   // nil before the first
+	byTarget map[target]*connection   // shared with pickers: replaced, never changed
+	unready  map[*connection]struct{} // of them
+	waiting  int                      // of those that are unready: they have not failed
 }
 
 // connection is one to an address, shared by the endpoints that have it.
 type connection struct {
 	sub     balancer.SubConn
 	created inflight.Moment
+	isMTLS  bool
 	ready   atomic.Bool // state is Ready, for pickers
 	failed  atomic.Bool // since it was created or last ready, so calls do not wait for it
 
@@ -57,34 +59,37 @@ func (b *connections) UpdateClientConnState(s balancer.ClientConnState) error {
 	}
 	reconnected := b.found != nil && b.found.stale && !found.stale // the network may be back
 	b.found = found
-	was := b.byAddress
-	b.byAddress = make(map[string]*connection, len(found.endpoints))
+	was := b.byTarget
+	b.byTarget = make(map[target]*connection, len(found.endpoints))
 	var made []*connection
 	for i := range found.endpoints {
-		address := found.endpoints[i].Address
-		c := b.byAddress[address]
+		to := found.targetOf(&found.endpoints[i])
+		if to.security == noConnection {
+			continue
+		}
+		c := b.byTarget[to]
 		if c == nil {
-			c = was[address]
+			c = was[to]
 			// A returning endpoint may have lost the old connection. A new one also skips the reconnect backoff.
-			returned := c != nil && c.created < found.calls.Returns.Last(address)
+			returned := c != nil && c.created < found.calls.Returns.Last(to.address)
 			worthRetrying := c != nil && reconnected && c.failed.Load()
 			if c == nil || returned || worthRetrying {
-				if c = b.connection(resolver.Address{Addr: address}); c == nil {
+				if c = b.connection(to); c == nil {
 					continue
 				}
 				made = append(made, c)
 			}
 			c.ids = nil
-			b.byAddress[address] = c
+			b.byTarget[to] = c
 		}
 		c.ids = append(c.ids, found.endpoints[i].ID)
 	}
 	b.unready, b.waiting = map[*connection]struct{}{}, 0
-	for _, c := range b.byAddress {
+	for _, c := range b.byTarget {
 		b.count(c)
 	}
-	for address, c := range was {
-		if b.byAddress[address] != c {
+	for to, c := range was {
+		if b.byTarget[to] != c {
 			c.sub.Shutdown() // calls that run on it go on
 		}
 	}
@@ -96,15 +101,18 @@ func (b *connections) UpdateClientConnState(s balancer.ClientConnState) error {
 }
 
 // connection creates a connection without opening it. It returns nil if gRPC rejects the request.
-func (b *connections) connection(a resolver.Address) *connection {
-	c := &connection{state: connectivity.Idle, created: inflight.Now()}
+func (b *connections) connection(to target) *connection {
+	c := &connection{state: connectivity.Idle, created: inflight.Now(), isMTLS: to.security == mutualTLS}
 	creds := b.found.credentials
-	creds.transport = socketRecorder{creds.transport, a.Addr, b.found.hasDialer, &c.socket}
+	if c.isMTLS {
+		creds.transport = credentials.NewTLS(b.found.service.MTLSConfig())
+	}
+	creds.transport = socketRecorder{creds.transport, to.address, b.found.hasDialer, &c.socket}
 	//nolint:staticcheck // there is no other way; one address is what it will take
-	sub, err := b.cc.NewSubConn([]resolver.Address{a}, balancer.NewSubConnOptions{
+	sub, err := b.cc.NewSubConn([]resolver.Address{{Addr: to.address}}, balancer.NewSubConnOptions{
 		CredsBundle:        creds, // deprecated, but nothing else overrides the dial options
 		HealthCheckEnabled: true,
-		StateListener:      func(s balancer.SubConnState) { b.moved(a.Addr, c, s) },
+		StateListener:      func(s balancer.SubConnState) { b.moved(to, c, s) },
 	})
 	if err != nil {
 		return nil
@@ -133,8 +141,8 @@ func (b *connections) uncount(c *connection) {
 	}
 }
 
-func (b *connections) moved(address string, c *connection, s balancer.SubConnState) {
-	if b.byAddress[address] != c {
+func (b *connections) moved(to target, c *connection, s balancer.SubConnState) {
+	if b.byTarget[to] != c {
 		c.ready.Store(false)
 		return // it was given up
 	}
@@ -176,7 +184,7 @@ func (b *connections) publish() {
 	if b.found == nil {
 		return
 	}
-	p := &picker{found: b.found, byAddress: b.byAddress, ready: len(b.byAddress) - len(b.unready), away: b.away()}
+	p := &picker{found: b.found, byTarget: b.byTarget, ready: len(b.byTarget) - len(b.unready), away: b.away()}
 	state := connectivity.TransientFailure
 	switch {
 	case p.ready > 0:

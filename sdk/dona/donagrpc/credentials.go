@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/resolver"
 
-	"github.com/dodona-project/dodona/internal/client"
 	"github.com/dodona-project/dodona/internal/client/inflight"
+	"github.com/dodona-project/dodona/sdk/dona"
 )
 
 // bundle holds the credentials that the balancer gives to each connection, in place of those in the
@@ -18,19 +18,48 @@ import (
 type bundle struct {
 	transport credentials.TransportCredentials
 	perRPC    credentials.PerRPCCredentials
-	isMTLS    bool
 }
 
-// newBundle prefers the credentials of dona.WithMTLS, so that no dial option can result in plaintext.
-func newBundle(service *client.Service, opts resolver.BuildOptions) bundle {
+// newBundle returns the credentials of the dial options.
+func newBundle(opts resolver.BuildOptions) bundle {
 	b := bundle{transport: opts.DialCreds}
 	if opts.CredsBundle != nil {
 		b.transport, b.perRPC = opts.CredsBundle.TransportCredentials(), opts.CredsBundle.PerRPCCredentials()
 	}
-	if config := service.MTLSConfig(); config != nil {
-		b.transport, b.isMTLS = credentials.NewTLS(config), true
-	}
 	return b
+}
+
+// security is how the balancer connects to an endpoint.
+type security uint8
+
+const (
+	dialOptions  security = iota // with the application's credentials
+	mutualTLS                    // with the client's identity, whatever the dial options
+	noConnection                 // not at all, because the endpoint accepts neither
+)
+
+// securityOf also returns the reason for noConnection.
+func (r *route) securityOf(e *dona.Endpoint) (security, error) {
+	secure, err := r.service.CallUsesMTLS(e, r.choice)
+	switch {
+	case err != nil:
+		return noConnection, err
+	case secure:
+		return mutualTLS, nil
+	}
+	return dialOptions, nil
+}
+
+// target identifies a connection. Endpoints with one address can differ in their security, as when
+// a server restarts with mTLS while its earlier registration is still listed.
+type target struct {
+	address  string
+	security security
+}
+
+func (r *route) targetOf(e *dona.Endpoint) target {
+	security, _ := r.securityOf(e)
+	return target{e.Address, security}
 }
 
 func (b bundle) TransportCredentials() credentials.TransportCredentials { return b.transport }

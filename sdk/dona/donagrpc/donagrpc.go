@@ -11,8 +11,9 @@
 // that the call has not tried, if there is one. With grpc.WithDisableServiceConfig, which would
 // disable this package's balancer, calls return an error. Connections ignore HTTPS_PROXY.
 //
-// With [dona.WithMTLS], the balancer replaces a connection's transport credentials. [NewServer]
-// returns a server for such calls.
+// A client with a workload identity uses mTLS for the endpoints that advertise it, and with
+// [dona.WithMTLS] for the others too. The balancer then replaces the transport credentials of the
+// dial options. [NewServer] returns a server for such calls.
 package donagrpc
 
 import (
@@ -126,7 +127,8 @@ func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, opts res
 		cc: cc,
 		route: &route{
 			service: service, config: b.config, calls: service.Calls(),
-			credentials: newBundle(service, opts), hasDialer: opts.Dialer != nil, forwardsUnit: b.client.ForwardsUnit(),
+			credentials: newBundle(opts), hasDialer: opts.Dialer != nil, forwardsUnit: b.client.ForwardsUnit(),
+			choice: client.MTLSChoice{Always: b.client.Options().UsesMTLSTo(service.Name())},
 		},
 		config: config,
 		ended:  make(chan struct{}),

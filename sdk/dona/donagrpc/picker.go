@@ -23,9 +23,9 @@ import (
 // decision itself is always by the newest snapshot.
 type picker struct {
 	*found
-	byAddress map[string]*connection
-	ready     int      // of them, those that were connected when the picker was made
-	away      []string // ids of endpoints that were not, when they are few
+	byTarget map[target]*connection
+	ready    int      // of them, those that were connected when the picker was made
+	away     []string // ids of endpoints that were not, when they are few
 
 	once sync.Once
 	down map[string][]string // by variant; see allDown
@@ -41,10 +41,10 @@ const (
 // replacement stands for a connection that the balancer is about to open.
 var replacement = &connection{}
 
-// connection returns the connection to an address, or nil if the picker does not know the address.
-func (p *picker) connection(address string) *connection {
-	c := p.byAddress[address]
-	if c != nil && c.created < p.calls.Returns.Last(address) {
+// connection returns the connection to an endpoint, or nil if the picker has none.
+func (p *picker) connection(e *dona.Endpoint) *connection {
+	c := p.byTarget[p.targetOf(e)]
+	if c != nil && c.created < p.calls.Returns.Last(e.Address) {
 		return replacement
 	}
 	return c
@@ -56,7 +56,7 @@ func (p *picker) allDown(variant string) []string {
 		p.down = map[string][]string{}
 		for i := range p.endpoints {
 			e := &p.endpoints[i]
-			if c := p.connection(e.Address); c != nil && c.failed.Load() {
+			if c := p.connection(e); c != nil && c.failed.Load() {
 				p.down[e.Variant] = append(p.down[e.Variant], e.ID)
 			}
 		}
@@ -93,7 +93,7 @@ func (p *picker) pick(info balancer.PickInfo, req dona.Request, h *history) (bal
 			if err := p.checkDirect(over, &req, &pick); err != nil {
 				return balancer.PickResult{}, err
 			}
-			return balancer.PickResult{SubConn: at.sub, Done: p.start(info, &pick, over).onDone, Metadata: p.unitMetadata(req.Unit)}, nil
+			return balancer.PickResult{SubConn: at.sub, Done: p.start(info, &pick, over).onDone, Metadata: p.unitMetadata(req.Unit, at, &pick.Endpoint)}, nil
 		}
 		p.park(ctx, &pick, parked)
 		return balancer.PickResult{}, balancer.ErrNoSubConnAvailable
@@ -118,8 +118,9 @@ func (p *picker) checkDirect(over *socket, req *dona.Request, pick *client.Pick)
 
 // unitMetadata also sends an empty unit, which overrides one that the application has copied
 // from an incoming call.
-func (p *picker) unitMetadata(value string) metadata.MD {
-	if !p.forwardsUnit {
+func (p *picker) unitMetadata(value string, at *connection, e *dona.Endpoint) metadata.MD {
+	stripsUnit := at.isMTLS && e.MTLS // before the application sees it
+	if !p.forwardsUnit && !stripsUnit {
 		return nil
 	}
 	return metadata.MD{protocol.UnitMetadataKey: {protocol.EncodeUnit(value)}}
@@ -145,8 +146,11 @@ func (p *picker) decide(ctx context.Context, req dona.Request, parked *call, ret
 // connection is charged with one failure per RPC.
 func (p *picker) skipFailed(ctx context.Context, req dona.Request, pick *client.Pick, h *history) error {
 	for turn := 0; ; turn++ {
-		at := p.connection(pick.Endpoint.Address)
-		if at == nil || !at.failed.Load() {
+		at := p.connection(&pick.Endpoint)
+		if at == nil {
+			return p.checkSecurity(ctx, pick, h)
+		}
+		if !at.failed.Load() {
 			return nil
 		}
 		cause := *at.lastError.Load()
@@ -167,8 +171,10 @@ func (p *picker) skipFailed(ctx context.Context, req dona.Request, pick *client.
 			c.end(inflight.Unreachable, inflight.Status{})
 		}
 		if unavailable(err) && cause != nil {
-			p.reportExhaustion(ctx, h, cause)
-			if p.credentials.isMTLS {
+			if inflight.Exhausted(cause) {
+				p.reportUnroutable(ctx, h)
+			}
+			if at.isMTLS {
 				cause = mtls.Explain(cause, p.calls.Service)
 			}
 			// As text: a wrapped status would end calls that wait for readiness.
@@ -180,9 +186,20 @@ func (p *picker) skipFailed(ctx context.Context, req dona.Request, pick *client.
 	}
 }
 
-// reportExhaustion counts an RPC as unroutable, once, if the caller lacks the resources to connect.
-func (p *picker) reportExhaustion(ctx context.Context, h *history, cause error) {
-	if h.unroutable || !inflight.Exhausted(cause) {
+// checkSecurity cancels a pick whose endpoint this caller must not connect to.
+func (p *picker) checkSecurity(ctx context.Context, pick *client.Pick, h *history) error {
+	_, err := p.securityOf(&pick.Endpoint)
+	if err == nil {
+		return nil
+	}
+	pick.Cancel()
+	p.reportUnroutable(ctx, h)
+	return status.Error(codes.Unavailable, err.Error())
+}
+
+// reportUnroutable counts an RPC that fails in the caller, once.
+func (p *picker) reportUnroutable(ctx context.Context, h *history) {
+	if h.unroutable {
 		return
 	}
 	h.unroutable = true
@@ -193,7 +210,7 @@ func (p *picker) reportExhaustion(ctx context.Context, h *history, cause error) 
 // connected returns the pick's connection if it is ready. Otherwise it moves the pick
 // to a ready endpoint of the same variant, or returns nil.
 func (p *picker) connected(ctx context.Context, req dona.Request, pick *client.Pick) *connection {
-	if at := p.connection(pick.Endpoint.Address); at == nil || at.ready.Load() {
+	if at := p.connection(&pick.Endpoint); at == nil || at.ready.Load() {
 		return at // nil: the snapshot is newer than this picker, and another picker will follow
 	}
 	req.Tried = slices.Concat(req.Tried, p.away, []string{pick.Endpoint.ID})
@@ -203,7 +220,7 @@ func (p *picker) connected(ctx context.Context, req dona.Request, pick *client.P
 			next.Cancel()
 			break
 		}
-		if at := p.connection(next.Endpoint.Address); at != nil && at.ready.Load() {
+		if at := p.connection(&next.Endpoint); at != nil && at.ready.Load() {
 			pick.Cancel()
 			*pick = next
 			return at

@@ -20,7 +20,8 @@ type route struct {
 	calls   *inflight.Set
 	rpcs    histories
 
-	credentials  bundle
+	credentials  bundle // of the dial options
+	choice       client.MTLSChoice
 	hasDialer    bool // the application has set one
 	forwardsUnit bool
 }
