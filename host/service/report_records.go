@@ -101,5 +101,5 @@ func (reportRecords) WriteUsage(tx store.Tx, service string, s *reports.Stats, w
 	if err := countZones(tx, service, s.Zones, s.Regions); err != nil {
 		return err
 	}
-	return flags.AddExposures(tx, service, s.Exposures, s.Uses, wall)
+	return flags.AddExposures(tx, service, s, wall)
 }

@@ -28,9 +28,10 @@ func exposureIndex(service string) string { return "exp/" + service }
 // ExposureKey names the record of a flag's exposure counts.
 func ExposureKey(service, flag string) string { return "exp/" + service + "/" + flag }
 
-// AddExposures adds the exposures of the last minute, the time of use and type errors to the
-// records of the flags in uses. Unknown flags are skipped, so there are no more records than flags.
-func AddExposures(tx store.Tx, service string, counts map[reports.Exposure]uint64, uses map[string]uint64, wall time.Time) error {
+// AddExposures adds the exposures of the last minute, the time of use, type errors and unit counts to
+// the records of the evaluated flags. Unknown flags are skipped, so there are no more records than flags.
+func AddExposures(tx store.Tx, service string, stats *reports.Stats, wall time.Time) error {
+	counts, uses := stats.Exposures, stats.Uses
 	oldest := wall.Unix() - exposureSeconds
 	byFlag := map[string][]reports.Exposure{}
 	for s := range counts {
@@ -48,7 +49,9 @@ func AddExposures(tx store.Tx, service string, counts map[reports.Exposure]uint6
 		if _, err := stored.LoadDerived(tx, key, &w); err != nil {
 			return err
 		}
-		if len(byFlag[flag]) == 0 && uses[flag] == 0 && wall.Sub(time.UnixMilli(w.UsedMs)) < lastUsePrecision {
+		unitsMatter := addUnits(&w, stats.Units[flag], wall)
+		hasCounts := len(byFlag[flag]) > 0 || uses[flag] > 0 || unitsMatter
+		if !hasCounts && wall.Sub(time.UnixMilli(w.UsedMs)) < lastUsePrecision {
 			continue
 		}
 		w.UsedMs = max(w.UsedMs, wall.UnixMilli())
@@ -119,6 +122,15 @@ func Details(tx store.ReadTx, flags []*statev1.FlagState, wall time.Time) ([]*do
 		details[i] = &donav1.FlagDetail{
 			Flag: f.Rule.Flag, Version: f.Rule.Version, Info: f.Info, ChangedUnixMs: f.ChangedMs,
 			LastUsedUnixMs: w.UsedMs, TypeErrors: recentTypeErrors(&w, wall), LastTypeErrorUnixMs: w.TypeErrorMs,
+		}
+		if callers := callersWithoutUnit(&w, wall); len(callers) > 0 {
+			needed, err := needsUnit(tx, f.Rule)
+			if err != nil {
+				return nil, err
+			}
+			if needed {
+				details[i].CallersWithoutUnit = callers
+			}
 		}
 	}
 	return details, nil

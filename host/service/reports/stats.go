@@ -33,6 +33,7 @@ type stats struct {
 	calls, abandoned []*donav1.CallOutcome
 	exposures        []*donav1.Exposure
 	uses             []*donav1.FlagUse
+	caller           string         // its service; empty = unknown
 	zone             string         // the caller's
 	place            *regions.Place // likewise; nil without regions
 }
@@ -44,6 +45,7 @@ type Stats struct {
 	Calls     []*donav1.CallOutcome
 	Exposures map[Exposure]uint64
 	Uses      map[string]uint64 // the type errors of each evaluated flag, including those in Exposures
+	Units     FlagUnits
 	Zones     map[string]uint64 // calls by their caller's zone
 	Regions   map[string]uint64 // and by its region, if that is defined
 
@@ -77,6 +79,7 @@ func (m *Stats) add(parts []stats) {
 		}
 		for _, u := range s.uses {
 			increment(&m.Uses, u.Flag, uint64(u.TypeErrors))
+			m.Units.add(s.caller, u)
 		}
 		if len(s.abandoned) > 0 || slices.ContainsFunc(s.calls, func(c *donav1.CallOutcome) bool { return !c.Success }) {
 			m.due = time.Time{}

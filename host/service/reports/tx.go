@@ -1,6 +1,7 @@
 package reports
 
 import (
+	"cmp"
 	"errors"
 	"maps"
 	"slices"
@@ -204,6 +205,7 @@ func (t *reportTx) countItems(r *report, s *reportedService, items *serviceItems
 	r.result.dropped += uint32(items.size() - kept.size())
 	seen := s.seen(r, items, kept)
 	r.result.seen = append(r.result.seen, seen)
+	kept.caller = cmp.Or(r.by.Service, seen.Caller)
 	if closed := items.problems.GetClosedEndpoints(); len(closed) > 0 && !seen.Ignored {
 		if err := t.o.Services.DropClosed(t.tx, items.service, closed); corruption.Ignore(err) != nil {
 			return err

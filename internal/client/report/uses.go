@@ -34,7 +34,10 @@ func (r *Reporter) Track(p *decide.Program) {
 func (u *flagUses) collect(p *decide.Program) {
 	for _, use := range p.TakeUses() {
 		key := [2]string{use.Service, use.Flag}
-		use.TypeErrors += u.taken[key].GetTypeErrors()
+		earlier := u.taken[key]
+		use.TypeErrors += earlier.GetTypeErrors()
+		use.WithUnit += earlier.GetWithUnit()
+		use.WithoutUnit += earlier.GetWithoutUnit()
 		u.taken[key] = use
 	}
 }

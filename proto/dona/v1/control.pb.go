@@ -5168,11 +5168,14 @@ func (x *CertificateProblem) GetError() string {
 
 // Records that a flag was evaluated since the previous batch, with or without a unit.
 type FlagUse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	Flag          string                 `protobuf:"bytes,2,opt,name=flag,proto3" json:"flag,omitempty"`
-	TypeErrors    uint32                 `protobuf:"varint,3,opt,name=type_errors,json=typeErrors,proto3" json:"type_errors,omitempty"`    // evaluations with an attribute that a rule could not use
-	WithoutUnit   uint32                 `protobuf:"varint,4,opt,name=without_unit,json=withoutUnit,proto3" json:"without_unit,omitempty"` // evaluations that reached a percentage, for a request that had no unit
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Service    string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Flag       string                 `protobuf:"bytes,2,opt,name=flag,proto3" json:"flag,omitempty"`
+	TypeErrors uint32                 `protobuf:"varint,3,opt,name=type_errors,json=typeErrors,proto3" json:"type_errors,omitempty"` // evaluations with an attribute that a rule could not use
+	// Evaluations that reached a percentage of the unit, by whether the request had a unit. A caller
+	// may count only the first ones since its previous batch, so use the ratio of the two.
+	WithoutUnit   uint32 `protobuf:"varint,4,opt,name=without_unit,json=withoutUnit,proto3" json:"without_unit,omitempty"`
+	WithUnit      uint32 `protobuf:"varint,5,opt,name=with_unit,json=withUnit,proto3" json:"with_unit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5231,6 +5234,13 @@ func (x *FlagUse) GetTypeErrors() uint32 {
 func (x *FlagUse) GetWithoutUnit() uint32 {
 	if x != nil {
 		return x.WithoutUnit
+	}
+	return 0
+}
+
+func (x *FlagUse) GetWithUnit() uint32 {
+	if x != nil {
+		return x.WithUnit
 	}
 	return 0
 }
@@ -12205,13 +12215,14 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x12CertificateProblem\x12\x16\n" +
 	"\x06domain\x18\x01 \x01(\tR\x06domain\x12!\n" +
 	"\fexpires_unix\x18\x02 \x01(\x03R\vexpiresUnix\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"{\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\x98\x01\n" +
 	"\aFlagUse\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04flag\x18\x02 \x01(\tR\x04flag\x12\x1f\n" +
 	"\vtype_errors\x18\x03 \x01(\rR\n" +
 	"typeErrors\x12!\n" +
-	"\fwithout_unit\x18\x04 \x01(\rR\vwithoutUnit\"\xf8\x02\n" +
+	"\fwithout_unit\x18\x04 \x01(\rR\vwithoutUnit\x12\x1b\n" +
+	"\twith_unit\x18\x05 \x01(\rR\bwithUnit\"\xf8\x02\n" +
 	"\tOpenCalls\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12\x14\n" +

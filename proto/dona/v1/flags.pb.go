@@ -130,8 +130,11 @@ type FlagDetail struct {
 	LastUsedUnixMs      int64  `protobuf:"varint,7,opt,name=last_used_unix_ms,json=lastUsedUnixMs,proto3" json:"last_used_unix_ms,omitempty"` // to about a minute; 0 = no use has been reported
 	TypeErrors          uint64 `protobuf:"varint,8,opt,name=type_errors,json=typeErrors,proto3" json:"type_errors,omitempty"`                 // evaluations with an attribute that a rule could not use, since the last 24 h without one
 	LastTypeErrorUnixMs int64  `protobuf:"varint,9,opt,name=last_type_error_unix_ms,json=lastTypeErrorUnixMs,proto3" json:"last_type_error_unix_ms,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// The services whose recent requests almost all reached a percentage of the flag without a unit.
+	// An empty name stands for the callers whose service is unknown.
+	CallersWithoutUnit []string `protobuf:"bytes,10,rep,name=callers_without_unit,json=callersWithoutUnit,proto3" json:"callers_without_unit,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *FlagDetail) Reset() {
@@ -225,6 +228,13 @@ func (x *FlagDetail) GetLastTypeErrorUnixMs() int64 {
 		return x.LastTypeErrorUnixMs
 	}
 	return 0
+}
+
+func (x *FlagDetail) GetCallersWithoutUnit() []string {
+	if x != nil {
+		return x.CallersWithoutUnit
+	}
+	return nil
 }
 
 type ListFlagChangesRequest struct {
@@ -608,7 +618,7 @@ const file_dona_v1_flags_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04flag\x18\x02 \x01(\tR\x04flag\";\n" +
 	"\x0eListFlagsReply\x12)\n" +
-	"\x05flags\x18\x01 \x03(\v2\x13.dona.v1.FlagDetailR\x05flags\"\xd4\x02\n" +
+	"\x05flags\x18\x01 \x03(\v2\x13.dona.v1.FlagDetailR\x05flags\"\x86\x03\n" +
 	"\n" +
 	"FlagDetail\x12\x12\n" +
 	"\x04flag\x18\x01 \x01(\tR\x04flag\x12\x18\n" +
@@ -622,7 +632,9 @@ const file_dona_v1_flags_proto_rawDesc = "" +
 	"\x11last_used_unix_ms\x18\a \x01(\x03R\x0elastUsedUnixMs\x12\x1f\n" +
 	"\vtype_errors\x18\b \x01(\x04R\n" +
 	"typeErrors\x124\n" +
-	"\x17last_type_error_unix_ms\x18\t \x01(\x03R\x13lastTypeErrorUnixMs\"\x82\x01\n" +
+	"\x17last_type_error_unix_ms\x18\t \x01(\x03R\x13lastTypeErrorUnixMs\x120\n" +
+	"\x14callers_without_unit\x18\n" +
+	" \x03(\tR\x12callersWithoutUnit\"\x82\x01\n" +
 	"\x16ListFlagChangesRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04flag\x18\x02 \x01(\tR\x04flag\x12\x1b\n" +

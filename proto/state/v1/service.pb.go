@@ -74,7 +74,7 @@ func (x VariantRecord_Stage) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use VariantRecord_Stage.Descriptor instead.
 func (VariantRecord_Stage) EnumDescriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{18, 0}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{19, 0}
 }
 
 // svc/<service>/head. Rewritten by every commit that changes what shapes the
@@ -327,6 +327,7 @@ type ExposureWindow struct {
 	UsedMs        int64                  `protobuf:"varint,2,opt,name=used_ms,json=usedMs,proto3" json:"used_ms,omitempty"`                  // host's wall clock, to about a minute
 	TypeErrors    uint64                 `protobuf:"varint,3,opt,name=type_errors,json=typeErrors,proto3" json:"type_errors,omitempty"`      // since the last day without one
 	TypeErrorMs   int64                  `protobuf:"varint,4,opt,name=type_error_ms,json=typeErrorMs,proto3" json:"type_error_ms,omitempty"` // the latest
+	Units         []*CallerUnits         `protobuf:"bytes,5,rep,name=units,proto3" json:"units,omitempty"`                                   // at most 16
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -389,6 +390,106 @@ func (x *ExposureWindow) GetTypeErrorMs() int64 {
 	return 0
 }
 
+func (x *ExposureWindow) GetUnits() []*CallerUnits {
+	if x != nil {
+		return x.Units
+	}
+	return nil
+}
+
+// One caller's evaluations that reached a percentage of a flag, in two slots of 5 minutes.
+type CallerUnits struct {
+	state               protoimpl.MessageState `protogen:"open.v1"`
+	Caller              string                 `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"` // empty = unknown
+	Slot                int64                  `protobuf:"varint,2,opt,name=slot,proto3" json:"slot,omitempty"`    // unix time in 5 minutes, of the newest slot
+	WithUnit            uint64                 `protobuf:"varint,3,opt,name=with_unit,json=withUnit,proto3" json:"with_unit,omitempty"`
+	WithoutUnit         uint64                 `protobuf:"varint,4,opt,name=without_unit,json=withoutUnit,proto3" json:"without_unit,omitempty"`
+	PreviousWithUnit    uint64                 `protobuf:"varint,5,opt,name=previous_with_unit,json=previousWithUnit,proto3" json:"previous_with_unit,omitempty"`
+	PreviousWithoutUnit uint64                 `protobuf:"varint,6,opt,name=previous_without_unit,json=previousWithoutUnit,proto3" json:"previous_without_unit,omitempty"`
+	HadUnitsSlot        int64                  `protobuf:"varint,7,opt,name=had_units_slot,json=hadUnitsSlot,proto3" json:"had_units_slot,omitempty"` // the last slot in which its requests had units
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
+}
+
+func (x *CallerUnits) Reset() {
+	*x = CallerUnits{}
+	mi := &file_state_v1_service_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallerUnits) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallerUnits) ProtoMessage() {}
+
+func (x *CallerUnits) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallerUnits.ProtoReflect.Descriptor instead.
+func (*CallerUnits) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *CallerUnits) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
+func (x *CallerUnits) GetSlot() int64 {
+	if x != nil {
+		return x.Slot
+	}
+	return 0
+}
+
+func (x *CallerUnits) GetWithUnit() uint64 {
+	if x != nil {
+		return x.WithUnit
+	}
+	return 0
+}
+
+func (x *CallerUnits) GetWithoutUnit() uint64 {
+	if x != nil {
+		return x.WithoutUnit
+	}
+	return 0
+}
+
+func (x *CallerUnits) GetPreviousWithUnit() uint64 {
+	if x != nil {
+		return x.PreviousWithUnit
+	}
+	return 0
+}
+
+func (x *CallerUnits) GetPreviousWithoutUnit() uint64 {
+	if x != nil {
+		return x.PreviousWithoutUnit
+	}
+	return 0
+}
+
+func (x *CallerUnits) GetHadUnitsSlot() int64 {
+	if x != nil {
+		return x.HadUnitsSlot
+	}
+	return 0
+}
+
 type ExposureTally struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Variant       string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"` // empty = the flag gave none
@@ -402,7 +503,7 @@ type ExposureTally struct {
 
 func (x *ExposureTally) Reset() {
 	*x = ExposureTally{}
-	mi := &file_state_v1_service_proto_msgTypes[4]
+	mi := &file_state_v1_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -414,7 +515,7 @@ func (x *ExposureTally) String() string {
 func (*ExposureTally) ProtoMessage() {}
 
 func (x *ExposureTally) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[4]
+	mi := &file_state_v1_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -427,7 +528,7 @@ func (x *ExposureTally) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureTally.ProtoReflect.Descriptor instead.
 func (*ExposureTally) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{4}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ExposureTally) GetVariant() string {
@@ -478,7 +579,7 @@ type Cell struct {
 
 func (x *Cell) Reset() {
 	*x = Cell{}
-	mi := &file_state_v1_service_proto_msgTypes[5]
+	mi := &file_state_v1_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -490,7 +591,7 @@ func (x *Cell) String() string {
 func (*Cell) ProtoMessage() {}
 
 func (x *Cell) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[5]
+	mi := &file_state_v1_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -503,7 +604,7 @@ func (x *Cell) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cell.ProtoReflect.Descriptor instead.
 func (*Cell) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{5}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Cell) GetVariant() string {
@@ -568,7 +669,7 @@ type EndpointState struct {
 
 func (x *EndpointState) Reset() {
 	*x = EndpointState{}
-	mi := &file_state_v1_service_proto_msgTypes[6]
+	mi := &file_state_v1_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -580,7 +681,7 @@ func (x *EndpointState) String() string {
 func (*EndpointState) ProtoMessage() {}
 
 func (x *EndpointState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[6]
+	mi := &file_state_v1_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -593,7 +694,7 @@ func (x *EndpointState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointState.ProtoReflect.Descriptor instead.
 func (*EndpointState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{6}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *EndpointState) GetEndpoint() *v1.Endpoint {
@@ -727,7 +828,7 @@ type LastResortState struct {
 
 func (x *LastResortState) Reset() {
 	*x = LastResortState{}
-	mi := &file_state_v1_service_proto_msgTypes[7]
+	mi := &file_state_v1_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -739,7 +840,7 @@ func (x *LastResortState) String() string {
 func (*LastResortState) ProtoMessage() {}
 
 func (x *LastResortState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[7]
+	mi := &file_state_v1_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -752,7 +853,7 @@ func (x *LastResortState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastResortState.ProtoReflect.Descriptor instead.
 func (*LastResortState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{7}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *LastResortState) GetSilent() []*SilentEndpoint {
@@ -790,7 +891,7 @@ type SilentEndpoint struct {
 
 func (x *SilentEndpoint) Reset() {
 	*x = SilentEndpoint{}
-	mi := &file_state_v1_service_proto_msgTypes[8]
+	mi := &file_state_v1_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -802,7 +903,7 @@ func (x *SilentEndpoint) String() string {
 func (*SilentEndpoint) ProtoMessage() {}
 
 func (x *SilentEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[8]
+	mi := &file_state_v1_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -815,7 +916,7 @@ func (x *SilentEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SilentEndpoint.ProtoReflect.Descriptor instead.
 func (*SilentEndpoint) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{8}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SilentEndpoint) GetEndpoint() *v1.Endpoint {
@@ -865,7 +966,7 @@ type AddressOwner struct {
 
 func (x *AddressOwner) Reset() {
 	*x = AddressOwner{}
-	mi := &file_state_v1_service_proto_msgTypes[9]
+	mi := &file_state_v1_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -877,7 +978,7 @@ func (x *AddressOwner) String() string {
 func (*AddressOwner) ProtoMessage() {}
 
 func (x *AddressOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[9]
+	mi := &file_state_v1_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -890,7 +991,7 @@ func (x *AddressOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressOwner.ProtoReflect.Descriptor instead.
 func (*AddressOwner) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{9}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *AddressOwner) GetService() string {
@@ -920,7 +1021,7 @@ type SyncSource struct {
 
 func (x *SyncSource) Reset() {
 	*x = SyncSource{}
-	mi := &file_state_v1_service_proto_msgTypes[10]
+	mi := &file_state_v1_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -932,7 +1033,7 @@ func (x *SyncSource) String() string {
 func (*SyncSource) ProtoMessage() {}
 
 func (x *SyncSource) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[10]
+	mi := &file_state_v1_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -945,7 +1046,7 @@ func (x *SyncSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncSource.ProtoReflect.Descriptor instead.
 func (*SyncSource) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{10}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SyncSource) GetSyncId() uint64 {
@@ -988,7 +1089,7 @@ type Crashes struct {
 
 func (x *Crashes) Reset() {
 	*x = Crashes{}
-	mi := &file_state_v1_service_proto_msgTypes[11]
+	mi := &file_state_v1_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1000,7 +1101,7 @@ func (x *Crashes) String() string {
 func (*Crashes) ProtoMessage() {}
 
 func (x *Crashes) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[11]
+	mi := &file_state_v1_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1013,7 +1114,7 @@ func (x *Crashes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crashes.ProtoReflect.Descriptor instead.
 func (*Crashes) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{11}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Crashes) GetCrashes() []*Crash {
@@ -1050,7 +1151,7 @@ type Crash struct {
 
 func (x *Crash) Reset() {
 	*x = Crash{}
-	mi := &file_state_v1_service_proto_msgTypes[12]
+	mi := &file_state_v1_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1062,7 +1163,7 @@ func (x *Crash) String() string {
 func (*Crash) ProtoMessage() {}
 
 func (x *Crash) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[12]
+	mi := &file_state_v1_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1075,7 +1176,7 @@ func (x *Crash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crash.ProtoReflect.Descriptor instead.
 func (*Crash) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{12}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Crash) GetEndpointId() string {
@@ -1134,7 +1235,7 @@ type VariantHistory struct {
 
 func (x *VariantHistory) Reset() {
 	*x = VariantHistory{}
-	mi := &file_state_v1_service_proto_msgTypes[13]
+	mi := &file_state_v1_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1146,7 +1247,7 @@ func (x *VariantHistory) String() string {
 func (*VariantHistory) ProtoMessage() {}
 
 func (x *VariantHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[13]
+	mi := &file_state_v1_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1159,7 +1260,7 @@ func (x *VariantHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantHistory.ProtoReflect.Descriptor instead.
 func (*VariantHistory) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{13}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *VariantHistory) GetVariants() []*VariantRecord {
@@ -1251,7 +1352,7 @@ type RecordedPromotion struct {
 
 func (x *RecordedPromotion) Reset() {
 	*x = RecordedPromotion{}
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1263,7 +1364,7 @@ func (x *RecordedPromotion) String() string {
 func (*RecordedPromotion) ProtoMessage() {}
 
 func (x *RecordedPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1276,7 +1377,7 @@ func (x *RecordedPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedPromotion.ProtoReflect.Descriptor instead.
 func (*RecordedPromotion) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RecordedPromotion) GetRolloutId() string {
@@ -1317,7 +1418,7 @@ type PromotionWatch struct {
 
 func (x *PromotionWatch) Reset() {
 	*x = PromotionWatch{}
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1329,7 +1430,7 @@ func (x *PromotionWatch) String() string {
 func (*PromotionWatch) ProtoMessage() {}
 
 func (x *PromotionWatch) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1342,7 +1443,7 @@ func (x *PromotionWatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotionWatch.ProtoReflect.Descriptor instead.
 func (*PromotionWatch) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PromotionWatch) GetRolloutId() string {
@@ -1415,7 +1516,7 @@ type WatchedCheck struct {
 
 func (x *WatchedCheck) Reset() {
 	*x = WatchedCheck{}
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1427,7 +1528,7 @@ func (x *WatchedCheck) String() string {
 func (*WatchedCheck) ProtoMessage() {}
 
 func (x *WatchedCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1440,7 +1541,7 @@ func (x *WatchedCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchedCheck.ProtoReflect.Descriptor instead.
 func (*WatchedCheck) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *WatchedCheck) GetQuery() uint32 {
@@ -1554,7 +1655,7 @@ type Bake struct {
 
 func (x *Bake) Reset() {
 	*x = Bake{}
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1566,7 +1667,7 @@ func (x *Bake) String() string {
 func (*Bake) ProtoMessage() {}
 
 func (x *Bake) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1579,7 +1680,7 @@ func (x *Bake) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bake.ProtoReflect.Descriptor instead.
 func (*Bake) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Bake) GetSettings() *v1.BakeSettings {
@@ -1692,7 +1793,7 @@ type VariantRecord struct {
 
 func (x *VariantRecord) Reset() {
 	*x = VariantRecord{}
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1704,7 +1805,7 @@ func (x *VariantRecord) String() string {
 func (*VariantRecord) ProtoMessage() {}
 
 func (x *VariantRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1717,7 +1818,7 @@ func (x *VariantRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantRecord.ProtoReflect.Descriptor instead.
 func (*VariantRecord) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *VariantRecord) GetVariant() string {
@@ -1914,7 +2015,7 @@ type FailureRates struct {
 
 func (x *FailureRates) Reset() {
 	*x = FailureRates{}
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1926,7 +2027,7 @@ func (x *FailureRates) String() string {
 func (*FailureRates) ProtoMessage() {}
 
 func (x *FailureRates) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1939,7 +2040,7 @@ func (x *FailureRates) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureRates.ProtoReflect.Descriptor instead.
 func (*FailureRates) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *FailureRates) GetOldFailed() uint64 {
@@ -2019,7 +2120,7 @@ type FlagState struct {
 
 func (x *FlagState) Reset() {
 	*x = FlagState{}
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2031,7 +2132,7 @@ func (x *FlagState) String() string {
 func (*FlagState) ProtoMessage() {}
 
 func (x *FlagState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2044,7 +2145,7 @@ func (x *FlagState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagState.ProtoReflect.Descriptor instead.
 func (*FlagState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *FlagState) GetRule() *v1.FlagRule {
@@ -2099,7 +2200,7 @@ type FlagChangeRecord struct {
 
 func (x *FlagChangeRecord) Reset() {
 	*x = FlagChangeRecord{}
-	mi := &file_state_v1_service_proto_msgTypes[21]
+	mi := &file_state_v1_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2111,7 +2212,7 @@ func (x *FlagChangeRecord) String() string {
 func (*FlagChangeRecord) ProtoMessage() {}
 
 func (x *FlagChangeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[21]
+	mi := &file_state_v1_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2124,7 +2225,7 @@ func (x *FlagChangeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagChangeRecord.ProtoReflect.Descriptor instead.
 func (*FlagChangeRecord) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{21}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *FlagChangeRecord) GetNumber() uint64 {
@@ -2191,7 +2292,7 @@ type FlagDefinition struct {
 
 func (x *FlagDefinition) Reset() {
 	*x = FlagDefinition{}
-	mi := &file_state_v1_service_proto_msgTypes[22]
+	mi := &file_state_v1_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2203,7 +2304,7 @@ func (x *FlagDefinition) String() string {
 func (*FlagDefinition) ProtoMessage() {}
 
 func (x *FlagDefinition) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[22]
+	mi := &file_state_v1_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2216,7 +2317,7 @@ func (x *FlagDefinition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagDefinition.ProtoReflect.Descriptor instead.
 func (*FlagDefinition) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{22}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *FlagDefinition) GetScalars() *v1.FlagRule {
@@ -2260,7 +2361,7 @@ type Weights struct {
 
 func (x *Weights) Reset() {
 	*x = Weights{}
-	mi := &file_state_v1_service_proto_msgTypes[23]
+	mi := &file_state_v1_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2272,7 +2373,7 @@ func (x *Weights) String() string {
 func (*Weights) ProtoMessage() {}
 
 func (x *Weights) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[23]
+	mi := &file_state_v1_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2285,7 +2386,7 @@ func (x *Weights) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Weights.ProtoReflect.Descriptor instead.
 func (*Weights) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{23}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Weights) GetWeights() []*v1.VariantWeight {
@@ -2326,7 +2427,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_state_v1_service_proto_msgTypes[24]
+	mi := &file_state_v1_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2338,7 +2439,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[24]
+	mi := &file_state_v1_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2351,7 +2452,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{24}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Quarantine) GetVariants() []*QuarantinedVariant {
@@ -2373,7 +2474,7 @@ type QuarantinedVariant struct {
 
 func (x *QuarantinedVariant) Reset() {
 	*x = QuarantinedVariant{}
-	mi := &file_state_v1_service_proto_msgTypes[25]
+	mi := &file_state_v1_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2385,7 +2486,7 @@ func (x *QuarantinedVariant) String() string {
 func (*QuarantinedVariant) ProtoMessage() {}
 
 func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[25]
+	mi := &file_state_v1_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2398,7 +2499,7 @@ func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuarantinedVariant.ProtoReflect.Descriptor instead.
 func (*QuarantinedVariant) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{25}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *QuarantinedVariant) GetVariant() string {
@@ -2444,7 +2545,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_state_v1_service_proto_msgTypes[26]
+	mi := &file_state_v1_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2456,7 +2557,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[26]
+	mi := &file_state_v1_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2469,7 +2570,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{26}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Policy) GetPolicy() *v1.ServicePolicy {
@@ -2519,7 +2620,7 @@ type PlanState struct {
 
 func (x *PlanState) Reset() {
 	*x = PlanState{}
-	mi := &file_state_v1_service_proto_msgTypes[27]
+	mi := &file_state_v1_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2531,7 +2632,7 @@ func (x *PlanState) String() string {
 func (*PlanState) ProtoMessage() {}
 
 func (x *PlanState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[27]
+	mi := &file_state_v1_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2544,7 +2645,7 @@ func (x *PlanState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanState.ProtoReflect.Descriptor instead.
 func (*PlanState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{27}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PlanState) GetPlan() *v1.Plan {
@@ -2583,7 +2684,7 @@ type Planning struct {
 
 func (x *Planning) Reset() {
 	*x = Planning{}
-	mi := &file_state_v1_service_proto_msgTypes[28]
+	mi := &file_state_v1_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2595,7 +2696,7 @@ func (x *Planning) String() string {
 func (*Planning) ProtoMessage() {}
 
 func (x *Planning) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[28]
+	mi := &file_state_v1_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2608,7 +2709,7 @@ func (x *Planning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Planning.ProtoReflect.Descriptor instead.
 func (*Planning) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{28}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Planning) GetHost() string {
@@ -2659,7 +2760,7 @@ type CallerLog struct {
 
 func (x *CallerLog) Reset() {
 	*x = CallerLog{}
-	mi := &file_state_v1_service_proto_msgTypes[29]
+	mi := &file_state_v1_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2671,7 +2772,7 @@ func (x *CallerLog) String() string {
 func (*CallerLog) ProtoMessage() {}
 
 func (x *CallerLog) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[29]
+	mi := &file_state_v1_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2684,7 +2785,7 @@ func (x *CallerLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerLog.ProtoReflect.Descriptor instead.
 func (*CallerLog) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{29}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CallerLog) GetCallers() []*v1.CallerStatus {
@@ -2726,7 +2827,7 @@ type Watchers struct {
 
 func (x *Watchers) Reset() {
 	*x = Watchers{}
-	mi := &file_state_v1_service_proto_msgTypes[30]
+	mi := &file_state_v1_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2738,7 +2839,7 @@ func (x *Watchers) String() string {
 func (*Watchers) ProtoMessage() {}
 
 func (x *Watchers) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[30]
+	mi := &file_state_v1_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2751,7 +2852,7 @@ func (x *Watchers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watchers.ProtoReflect.Descriptor instead.
 func (*Watchers) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{30}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Watchers) GetGroups() []*WatcherGroup {
@@ -2780,7 +2881,7 @@ type WatcherGroup struct {
 
 func (x *WatcherGroup) Reset() {
 	*x = WatcherGroup{}
-	mi := &file_state_v1_service_proto_msgTypes[31]
+	mi := &file_state_v1_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2792,7 +2893,7 @@ func (x *WatcherGroup) String() string {
 func (*WatcherGroup) ProtoMessage() {}
 
 func (x *WatcherGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[31]
+	mi := &file_state_v1_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2805,7 +2906,7 @@ func (x *WatcherGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherGroup.ProtoReflect.Descriptor instead.
 func (*WatcherGroup) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{31}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *WatcherGroup) GetHost() string {
@@ -2908,13 +3009,22 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x06errors\x18\x03 \x03(\rR\x06errors\x12\x1a\n" +
 	"\bmeasured\x18\x04 \x03(\rR\bmeasured\x12\x1d\n" +
 	"\n" +
-	"latency_us\x18\x05 \x03(\x04R\tlatencyUs\"\xa1\x01\n" +
+	"latency_us\x18\x05 \x03(\x04R\tlatencyUs\"\xce\x01\n" +
 	"\x0eExposureWindow\x121\n" +
 	"\atallies\x18\x01 \x03(\v2\x17.state.v1.ExposureTallyR\atallies\x12\x17\n" +
 	"\aused_ms\x18\x02 \x01(\x03R\x06usedMs\x12\x1f\n" +
 	"\vtype_errors\x18\x03 \x01(\x04R\n" +
 	"typeErrors\x12\"\n" +
-	"\rtype_error_ms\x18\x04 \x01(\x03R\vtypeErrorMs\"\xab\x01\n" +
+	"\rtype_error_ms\x18\x04 \x01(\x03R\vtypeErrorMs\x12+\n" +
+	"\x05units\x18\x05 \x03(\v2\x15.state.v1.CallerUnitsR\x05units\"\x81\x02\n" +
+	"\vCallerUnits\x12\x16\n" +
+	"\x06caller\x18\x01 \x01(\tR\x06caller\x12\x12\n" +
+	"\x04slot\x18\x02 \x01(\x03R\x04slot\x12\x1b\n" +
+	"\twith_unit\x18\x03 \x01(\x04R\bwithUnit\x12!\n" +
+	"\fwithout_unit\x18\x04 \x01(\x04R\vwithoutUnit\x12,\n" +
+	"\x12previous_with_unit\x18\x05 \x01(\x04R\x10previousWithUnit\x122\n" +
+	"\x15previous_without_unit\x18\x06 \x01(\x04R\x13previousWithoutUnit\x12$\n" +
+	"\x0ehad_units_slot\x18\a \x01(\x03R\fhadUnitsSlot\"\xab\x01\n" +
 	"\rExposureTally\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12'\n" +
 	"\x06reason\x18\x02 \x01(\x0e2\x0f.dona.v1.ReasonR\x06reason\x12%\n" +
@@ -3202,120 +3312,122 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_state_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_state_v1_service_proto_goTypes = []any{
 	(VariantRecord_Stage)(0),       // 0: state.v1.VariantRecord.Stage
 	(*ServiceHead)(nil),            // 1: state.v1.ServiceHead
 	(*ServiceList)(nil),            // 2: state.v1.ServiceList
 	(*EndpointCalls)(nil),          // 3: state.v1.EndpointCalls
 	(*ExposureWindow)(nil),         // 4: state.v1.ExposureWindow
-	(*ExposureTally)(nil),          // 5: state.v1.ExposureTally
-	(*Cell)(nil),                   // 6: state.v1.Cell
-	(*EndpointState)(nil),          // 7: state.v1.EndpointState
-	(*LastResortState)(nil),        // 8: state.v1.LastResortState
-	(*SilentEndpoint)(nil),         // 9: state.v1.SilentEndpoint
-	(*AddressOwner)(nil),           // 10: state.v1.AddressOwner
-	(*SyncSource)(nil),             // 11: state.v1.SyncSource
-	(*Crashes)(nil),                // 12: state.v1.Crashes
-	(*Crash)(nil),                  // 13: state.v1.Crash
-	(*VariantHistory)(nil),         // 14: state.v1.VariantHistory
-	(*RecordedPromotion)(nil),      // 15: state.v1.RecordedPromotion
-	(*PromotionWatch)(nil),         // 16: state.v1.PromotionWatch
-	(*WatchedCheck)(nil),           // 17: state.v1.WatchedCheck
-	(*Bake)(nil),                   // 18: state.v1.Bake
-	(*VariantRecord)(nil),          // 19: state.v1.VariantRecord
-	(*FailureRates)(nil),           // 20: state.v1.FailureRates
-	(*FlagState)(nil),              // 21: state.v1.FlagState
-	(*FlagChangeRecord)(nil),       // 22: state.v1.FlagChangeRecord
-	(*FlagDefinition)(nil),         // 23: state.v1.FlagDefinition
-	(*Weights)(nil),                // 24: state.v1.Weights
-	(*Quarantine)(nil),             // 25: state.v1.Quarantine
-	(*QuarantinedVariant)(nil),     // 26: state.v1.QuarantinedVariant
-	(*Policy)(nil),                 // 27: state.v1.Policy
-	(*PlanState)(nil),              // 28: state.v1.PlanState
-	(*Planning)(nil),               // 29: state.v1.Planning
-	(*CallerLog)(nil),              // 30: state.v1.CallerLog
-	(*Watchers)(nil),               // 31: state.v1.Watchers
-	(*WatcherGroup)(nil),           // 32: state.v1.WatcherGroup
-	nil,                            // 33: state.v1.EndpointState.LabelsEntry
-	nil,                            // 34: state.v1.LastResortState.ServedMsEntry
-	nil,                            // 35: state.v1.VariantHistory.SyncedEntry
-	nil,                            // 36: state.v1.VariantHistory.UpdatesEntry
-	nil,                            // 37: state.v1.CallerLog.UnroutableEntry
-	nil,                            // 38: state.v1.WatcherGroup.ListenersEntry
-	(v1.Reason)(0),                 // 39: dona.v1.Reason
-	(*v1.Endpoint)(nil),            // 40: dona.v1.Endpoint
-	(*Suspicions)(nil),             // 41: state.v1.Suspicions
-	(*BakeRollback)(nil),           // 42: state.v1.BakeRollback
-	(*v1.StartRolloutRequest)(nil), // 43: dona.v1.StartRolloutRequest
-	(*v1.AnalysisResult)(nil),      // 44: dona.v1.AnalysisResult
-	(*v1.BakeSettings)(nil),        // 45: dona.v1.BakeSettings
-	(v1.VariantStatus_Outcome)(0),  // 46: dona.v1.VariantStatus.Outcome
-	(*Leftovers)(nil),              // 47: state.v1.Leftovers
-	(*Histogram)(nil),              // 48: state.v1.Histogram
-	(v1.VariantStatus_Cause)(0),    // 49: dona.v1.VariantStatus.Cause
-	(*v1.FlagRule)(nil),            // 50: dona.v1.FlagRule
-	(*v1.FlagInfo)(nil),            // 51: dona.v1.FlagInfo
-	(*v1.VariantWeight)(nil),       // 52: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),       // 53: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),                // 54: dona.v1.Plan
-	(*v1.CallerStatus)(nil),        // 55: dona.v1.CallerStatus
-	(*v1.EndpointError)(nil),       // 56: dona.v1.EndpointError
-	(*v1.Outage)(nil),              // 57: dona.v1.Outage
-	(*v1.SyncVariantsRequest)(nil), // 58: dona.v1.SyncVariantsRequest
+	(*CallerUnits)(nil),            // 5: state.v1.CallerUnits
+	(*ExposureTally)(nil),          // 6: state.v1.ExposureTally
+	(*Cell)(nil),                   // 7: state.v1.Cell
+	(*EndpointState)(nil),          // 8: state.v1.EndpointState
+	(*LastResortState)(nil),        // 9: state.v1.LastResortState
+	(*SilentEndpoint)(nil),         // 10: state.v1.SilentEndpoint
+	(*AddressOwner)(nil),           // 11: state.v1.AddressOwner
+	(*SyncSource)(nil),             // 12: state.v1.SyncSource
+	(*Crashes)(nil),                // 13: state.v1.Crashes
+	(*Crash)(nil),                  // 14: state.v1.Crash
+	(*VariantHistory)(nil),         // 15: state.v1.VariantHistory
+	(*RecordedPromotion)(nil),      // 16: state.v1.RecordedPromotion
+	(*PromotionWatch)(nil),         // 17: state.v1.PromotionWatch
+	(*WatchedCheck)(nil),           // 18: state.v1.WatchedCheck
+	(*Bake)(nil),                   // 19: state.v1.Bake
+	(*VariantRecord)(nil),          // 20: state.v1.VariantRecord
+	(*FailureRates)(nil),           // 21: state.v1.FailureRates
+	(*FlagState)(nil),              // 22: state.v1.FlagState
+	(*FlagChangeRecord)(nil),       // 23: state.v1.FlagChangeRecord
+	(*FlagDefinition)(nil),         // 24: state.v1.FlagDefinition
+	(*Weights)(nil),                // 25: state.v1.Weights
+	(*Quarantine)(nil),             // 26: state.v1.Quarantine
+	(*QuarantinedVariant)(nil),     // 27: state.v1.QuarantinedVariant
+	(*Policy)(nil),                 // 28: state.v1.Policy
+	(*PlanState)(nil),              // 29: state.v1.PlanState
+	(*Planning)(nil),               // 30: state.v1.Planning
+	(*CallerLog)(nil),              // 31: state.v1.CallerLog
+	(*Watchers)(nil),               // 32: state.v1.Watchers
+	(*WatcherGroup)(nil),           // 33: state.v1.WatcherGroup
+	nil,                            // 34: state.v1.EndpointState.LabelsEntry
+	nil,                            // 35: state.v1.LastResortState.ServedMsEntry
+	nil,                            // 36: state.v1.VariantHistory.SyncedEntry
+	nil,                            // 37: state.v1.VariantHistory.UpdatesEntry
+	nil,                            // 38: state.v1.CallerLog.UnroutableEntry
+	nil,                            // 39: state.v1.WatcherGroup.ListenersEntry
+	(v1.Reason)(0),                 // 40: dona.v1.Reason
+	(*v1.Endpoint)(nil),            // 41: dona.v1.Endpoint
+	(*Suspicions)(nil),             // 42: state.v1.Suspicions
+	(*BakeRollback)(nil),           // 43: state.v1.BakeRollback
+	(*v1.StartRolloutRequest)(nil), // 44: dona.v1.StartRolloutRequest
+	(*v1.AnalysisResult)(nil),      // 45: dona.v1.AnalysisResult
+	(*v1.BakeSettings)(nil),        // 46: dona.v1.BakeSettings
+	(v1.VariantStatus_Outcome)(0),  // 47: dona.v1.VariantStatus.Outcome
+	(*Leftovers)(nil),              // 48: state.v1.Leftovers
+	(*Histogram)(nil),              // 49: state.v1.Histogram
+	(v1.VariantStatus_Cause)(0),    // 50: dona.v1.VariantStatus.Cause
+	(*v1.FlagRule)(nil),            // 51: dona.v1.FlagRule
+	(*v1.FlagInfo)(nil),            // 52: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),       // 53: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),       // 54: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),                // 55: dona.v1.Plan
+	(*v1.CallerStatus)(nil),        // 56: dona.v1.CallerStatus
+	(*v1.EndpointError)(nil),       // 57: dona.v1.EndpointError
+	(*v1.Outage)(nil),              // 58: dona.v1.Outage
+	(*v1.SyncVariantsRequest)(nil), // 59: dona.v1.SyncVariantsRequest
 }
 var file_state_v1_service_proto_depIdxs = []int32{
-	6,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
-	5,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
-	39, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	40, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
-	33, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
-	9,  // 5: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
-	34, // 6: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
-	40, // 7: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	13, // 8: state.v1.Crashes.crashes:type_name -> state.v1.Crash
-	13, // 9: state.v1.Crashes.starting:type_name -> state.v1.Crash
-	19, // 10: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
-	35, // 11: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
-	36, // 12: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
-	18, // 13: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
-	41, // 14: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
-	42, // 15: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
-	16, // 16: state.v1.VariantHistory.promotion_watch:type_name -> state.v1.PromotionWatch
-	15, // 17: state.v1.VariantHistory.recorded_promotion:type_name -> state.v1.RecordedPromotion
-	43, // 18: state.v1.PromotionWatch.spec:type_name -> dona.v1.StartRolloutRequest
-	17, // 19: state.v1.PromotionWatch.checks:type_name -> state.v1.WatchedCheck
-	44, // 20: state.v1.PromotionWatch.rejected:type_name -> dona.v1.AnalysisResult
-	44, // 21: state.v1.WatchedCheck.result:type_name -> dona.v1.AnalysisResult
-	45, // 22: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
-	0,  // 23: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
-	46, // 24: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	47, // 25: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
-	48, // 26: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
-	49, // 27: state.v1.VariantRecord.cause:type_name -> dona.v1.VariantStatus.Cause
-	20, // 28: state.v1.VariantRecord.rates:type_name -> state.v1.FailureRates
-	50, // 29: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	51, // 30: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
-	23, // 31: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
-	23, // 32: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
-	50, // 33: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
-	51, // 34: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
-	52, // 35: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	26, // 36: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	53, // 37: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	54, // 38: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	55, // 39: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
-	56, // 40: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
-	57, // 41: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
-	37, // 42: state.v1.CallerLog.unroutable:type_name -> state.v1.CallerLog.UnroutableEntry
-	32, // 43: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
-	38, // 44: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
-	58, // 45: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
-	46, // [46:46] is the sub-list for method output_type
-	46, // [46:46] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	7,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
+	6,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
+	5,  // 2: state.v1.ExposureWindow.units:type_name -> state.v1.CallerUnits
+	40, // 3: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	41, // 4: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	34, // 5: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
+	10, // 6: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
+	35, // 7: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
+	41, // 8: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	14, // 9: state.v1.Crashes.crashes:type_name -> state.v1.Crash
+	14, // 10: state.v1.Crashes.starting:type_name -> state.v1.Crash
+	20, // 11: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
+	36, // 12: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
+	37, // 13: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
+	19, // 14: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
+	42, // 15: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
+	43, // 16: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
+	17, // 17: state.v1.VariantHistory.promotion_watch:type_name -> state.v1.PromotionWatch
+	16, // 18: state.v1.VariantHistory.recorded_promotion:type_name -> state.v1.RecordedPromotion
+	44, // 19: state.v1.PromotionWatch.spec:type_name -> dona.v1.StartRolloutRequest
+	18, // 20: state.v1.PromotionWatch.checks:type_name -> state.v1.WatchedCheck
+	45, // 21: state.v1.PromotionWatch.rejected:type_name -> dona.v1.AnalysisResult
+	45, // 22: state.v1.WatchedCheck.result:type_name -> dona.v1.AnalysisResult
+	46, // 23: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
+	0,  // 24: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
+	47, // 25: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
+	48, // 26: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
+	49, // 27: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
+	50, // 28: state.v1.VariantRecord.cause:type_name -> dona.v1.VariantStatus.Cause
+	21, // 29: state.v1.VariantRecord.rates:type_name -> state.v1.FailureRates
+	51, // 30: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	52, // 31: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	24, // 32: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
+	24, // 33: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
+	51, // 34: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
+	52, // 35: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
+	53, // 36: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	27, // 37: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	54, // 38: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	55, // 39: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	56, // 40: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
+	57, // 41: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
+	58, // 42: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
+	38, // 43: state.v1.CallerLog.unroutable:type_name -> state.v1.CallerLog.UnroutableEntry
+	33, // 44: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
+	39, // 45: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
+	59, // 46: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
+	47, // [47:47] is the sub-list for method output_type
+	47, // [47:47] is the sub-list for method input_type
+	47, // [47:47] is the sub-list for extension type_name
+	47, // [47:47] is the sub-list for extension extendee
+	0,  // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -3326,15 +3438,15 @@ func file_state_v1_service_proto_init() {
 	file_state_v1_delivery_proto_init()
 	file_state_v1_outcomes_proto_init()
 	file_state_v1_rollout_proto_init()
-	file_state_v1_service_proto_msgTypes[6].OneofWrappers = []any{}
-	file_state_v1_service_proto_msgTypes[22].OneofWrappers = []any{}
+	file_state_v1_service_proto_msgTypes[7].OneofWrappers = []any{}
+	file_state_v1_service_proto_msgTypes[23].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   38,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -22,8 +22,8 @@ type bucketing struct {
 
 // includes tests whether a request is in the cohort of the positions below limit.
 func (b *bucketing) includes(e *evaluation, limit uint32) match.Verdict {
-	if limit == b.size && b.attribute == "" { // 100% requires no unit
-		return match.Matched
+	if allOrNone := limit == b.size || limit == 0; allOrNone && b.attribute == "" { // requires no unit
+		return verdictOf(limit != 0)
 	}
 	position, v := b.position(e)
 	if v != match.Matched {
@@ -36,7 +36,7 @@ func (b *bucketing) includes(e *evaluation, limit uint32) match.Verdict {
 // hash, and WrongType if the attribute cannot be hashed.
 func (b *bucketing) position(e *evaluation) (position uint32, v match.Verdict) {
 	if b.attribute == "" {
-		if e.hasUnit() && b.unleash {
+		if e.canBucket() && b.unleash {
 			return b.positionOf(e.req.Unit)
 		}
 		return e.unit.Bucket(b.salt) * b.size / bucket.Buckets, verdictOf(e.req.Unit != "")

@@ -179,6 +179,8 @@ func (p *Program) byFlags(req *Request, row *bucket.Row, v *View, res *Result, t
 			res.Missed |= between & w.on
 			if trace != nil {
 				trace.passed(p, p.flags[begin:i], req)
+			} else if p.uses != nil {
+				p.uses.sampleScreened(between&w.cohorts, req.Unit != "")
 			}
 			if begin = i; i == w.flags {
 				break
@@ -208,6 +210,7 @@ func (p *Program) byFlag(i int, req *Request, facts *[maxFacts]fact, row *bucket
 	}
 	e := evaluation{req: req, unit: row.Unit(), typeErrors: res.TypeErrors, explaining: trace != nil}
 	hit := p.evaluate(f, &e, facts, row)
+	p.sampleUnit(f, &e)
 	if e.typeErrors != res.TypeErrors {
 		p.recordUse(f, &e, res.TypeErrors)
 		res.TypeErrors = e.typeErrors

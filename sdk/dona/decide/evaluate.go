@@ -63,6 +63,7 @@ func (p *Program) evaluateInto(key string, req *Request, res *FlagResult, explai
 		return bucket.ErrUnit
 	}
 	res.TypeErrors = e.typeErrors
+	p.sampleUnit(&p.flags[i], &e)
 	p.recordUse(&p.flags[i], &e, 0)
 	return nil
 }

@@ -67,8 +67,11 @@ type evaluation struct {
 	unit       bucket.Unit
 	typeErrors uint16
 	explaining bool
-	missedUnit bool   // a rule or percentage required the unit, and the request has none
-	unusable   string // the attribute of the last type error
+	missedUnit bool // a rule or percentage required the unit, and the request has none
+
+	reachedPercentage bool // the result may depend on the unit's bucket
+
+	unusable string // the attribute of the last type error
 
 	// skipped is what the rules that type errors skipped would have selected: an outcome, or
 	// a variant in a basic flag. Only testFlag resets and reads it.
@@ -84,6 +87,12 @@ const (
 func (e *evaluation) hasUnit() bool {
 	e.missedUnit = e.req.Unit == ""
 	return !e.missedUnit
+}
+
+// canBucket is hasUnit for a percentage or a split.
+func (e *evaluation) canBucket() bool {
+	e.reachedPercentage = true
+	return e.hasUnit()
 }
 
 func (e *evaluation) typeError(attribute string) {
@@ -133,7 +142,7 @@ func (p *Program) selectOutcome(f *flag, e *evaluation) hit {
 			e.skip(r.shares[0].outcome)
 		}
 	}
-	if f.limit >= bucket.Buckets || f.limit > 0 && e.hasUnit() && e.unit.Bucket(f.key) < f.limit {
+	if f.limit >= bucket.Buckets || f.limit > 0 && e.canBucket() && e.unit.Bucket(f.key) < f.limit {
 		return x.hit(KindFlagRollout, -1, x.rollout)
 	}
 	return hit{}

@@ -12,12 +12,13 @@ import (
 // stands for a flag. Which flags a value of an attribute hits is looked up in a table,
 // and cohorts are a flat list of limits.
 type screen struct {
-	flags  int      // how many it covers: all, or the first 64
-	on     uint64   // take part
-	always uint64   // must be evaluated: 100 percent, or extended
-	values int      // width of a row of hits
-	hits   []uint64 // by slot, then by number of the value (0 = one that no rule names)
-	asks   []uint64 // by slot: have a rule on the attribute
+	flags   int      // how many it covers: all, or the first 64
+	on      uint64   // take part
+	always  uint64   // must be evaluated: 100 percent, or extended
+	cohorts uint64   // are not extended, and have a percentage between 0 and 100
+	values  int      // width of a row of hits
+	hits    []uint64 // by slot, then by number of the value (0 = one that no rule names)
+	asks    []uint64 // by slot: have a rule on the attribute
 
 	// Cohorts, in order of the flags. The key of the first has the slot after the
 	// weights', those of the others follow.
@@ -71,6 +72,7 @@ func (c *compiler) screen() {
 		case f.limit >= bucket.Buckets, f.extended != nil:
 			s.always |= bit
 		case f.limit > 0:
+			s.cohorts |= bit
 			s.limits = append(s.limits, f.limit)
 			s.gates = append(s.gates, uint8(i))
 		}

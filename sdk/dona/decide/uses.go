@@ -6,17 +6,19 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-// uses records which flags were evaluated. Evaluating a flag that is already recorded
-// writes no shared memory, unless there is a type error.
+// uses records which flags were evaluated. Evaluating a flag that is already recorded writes no
+// shared memory, unless there is a type error or its unitSample is not full yet.
 type uses struct {
 	flags  []use
-	routed atomic.Int32 // decisions reached this many routing flags, which they evaluate in order
+	routed atomic.Int32  // decisions reached this many routing flags, which they evaluate in order
+	full   atomic.Uint64 // a bit for each of the first 64 flags whose unitSample is full
 	notify func()
 }
 
 type use struct {
 	evaluated  atomic.Bool
 	typeErrors atomic.Uint32
+	units      unitSample
 }
 
 // RecordUses makes the program record evaluations for [Program.TakeUses]. Call it before you
@@ -32,9 +34,12 @@ func (p *Program) TakeUses() (all []*donav1.FlagUse) {
 	routed := int(p.uses.routed.Swap(0))
 	for i := range p.uses.flags {
 		if u := &p.uses.flags[i]; u.evaluated.Load() && u.evaluated.Swap(false) || i < routed {
-			all = append(all, &donav1.FlagUse{Service: p.service, Flag: p.flags[i].key, TypeErrors: u.typeErrors.Swap(0)})
+			taken := &donav1.FlagUse{Service: p.service, Flag: p.flags[i].key, TypeErrors: u.typeErrors.Swap(0)}
+			taken.WithUnit, taken.WithoutUnit = u.units.take()
+			all = append(all, taken)
 		}
 	}
+	p.uses.full.Store(0)
 	return all
 }
 

@@ -135,6 +135,9 @@ func listCommand(a *cliapp.App, s subject) *cobra.Command {
 			for _, f := range flags {
 				warnAboutDefinition(a, f)
 			}
+			for _, warning := range flagrule.UnitWarnings(details) {
+				a.Warnf("%s", warning)
+			}
 			switch {
 			case a.JSON:
 				config := &donav1.ConfigSnapshot{Service: args[0], Version: reply.GetConfig().GetVersion(), Flags: flags}
