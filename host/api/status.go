@@ -93,6 +93,11 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 			return err
 		}
 		reply.Warnings = append(reply.Warnings, callerWarnings...)
+		unitWarnings, err := flags.UnitWarnings(tx, built.Config, s.Wall())
+		if err != nil {
+			return err
+		}
+		reply.Warnings = append(reply.Warnings, unitWarnings...)
 		if err := s.Plane.AddVariantStatus(tx, built, reply); err != nil {
 			return err
 		}
