@@ -64,6 +64,11 @@ func TestTelemetry(t *testing.T) {
 		if a := otlptest.Attributes(refused.Attributes); a["rpc.status_code"] != "NOT_FOUND" {
 			t.Errorf("the refused call has %v", a)
 		}
+		for span, want := range map[*tracev1.Span]string{set: "web", refused: "none"} {
+			if got := otlptest.Attributes(span.Attributes)["dona.service"]; got != want {
+				t.Errorf("dona.service of %s is %q, want %q", span.Name, got, want)
+			}
+		}
 		// What /metrics shows, and nothing twice.
 		calls := metrics["dona_rpc_total"]
 		if calls == nil || metrics["dona_rpc_seconds"].GetHistogram() == nil || metrics["go_goroutines"] == nil {

@@ -201,6 +201,9 @@ func (m *methodHandler) serve(ctx context.Context, req *rawRequest, run func(ctx
 			if err := req.decode(message); err != nil {
 				return err
 			}
+			if m.traces != nil {
+				m.traces.HandleRPC(ctx, &stats.InPayload{Payload: message, RecvTime: time.Now()})
+			}
 			return call.client.Authorize(message)
 		})
 	})

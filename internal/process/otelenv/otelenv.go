@@ -39,6 +39,26 @@ func (e *Env) Exporters(signal string, others ...string) []string {
 	return names
 }
 
+// Selected is Exporters for a program that sends nothing by default: otlp requires an endpoint.
+func (e *Env) Selected(signal string, others ...string) []string {
+	if e.Disabled() {
+		return nil
+	}
+	names := e.Exporters(signal, others...)
+	if e.HasEndpoint(signal) {
+		return names
+	}
+	if variable := "OTEL_" + signal + "_EXPORTER"; strings.Contains(strings.ToLower(e.Get(variable)), "otlp") {
+		e.Warnings = appendNew(e.Warnings, "ignoring otlp in "+variable+" because OTEL_EXPORTER_OTLP_ENDPOINT is not set")
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return name == "otlp" })
+}
+
+// HasEndpoint reports whether a variable names an OTLP collector for a signal.
+func (e *Env) HasEndpoint(signal string) bool {
+	return e.Get("OTEL_EXPORTER_OTLP_ENDPOINT") != "" || e.Get("OTEL_EXPORTER_OTLP_"+signal+"_ENDPOINT") != ""
+}
+
 // Protocol returns the OTLP protocol of a signal: grpc, the default, or http/protobuf.
 func (e *Env) Protocol(signal string) string {
 	for _, name := range []string{"OTEL_EXPORTER_OTLP_" + signal + "_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL"} {

@@ -3,7 +3,6 @@ package telemetry
 import (
 	"os"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/dodona-project/dodona/internal/process/otelenv"
@@ -22,25 +21,16 @@ func Read(get func(name string) string) (Settings, error) {
 // selected lists the exporters of a signal. OTLP requires an endpoint, so that a server
 // sends nothing by default.
 func selected(env *otelenv.Env, signal string) []string {
-	if env.Disabled() {
-		return nil
-	}
 	others := []string{"console"}
 	if signal == otelenv.Metrics {
 		others = append(others, "prometheus")
 	}
-	names := env.Exporters(signal, others...)
+	names := env.Selected(signal, others...)
 	if i := slices.Index(names, "prometheus"); i >= 0 { // that exporter drops bridged metrics
 		names = slices.Delete(names, i, i+1)
 		env.Warnings = append(env.Warnings, "prometheus in OTEL_METRICS_EXPORTER opens no extra listener; scrape this program's own /metrics")
 	}
-	if env.Get("OTEL_EXPORTER_OTLP_ENDPOINT") != "" || env.Get("OTEL_EXPORTER_OTLP_"+signal+"_ENDPOINT") != "" {
-		return names
-	}
-	if variable := "OTEL_" + signal + "_EXPORTER"; strings.Contains(strings.ToLower(env.Get(variable)), "otlp") {
-		env.Warnings = append(env.Warnings, "ignoring otlp in "+variable+" because OTEL_EXPORTER_OTLP_ENDPOINT is not set")
-	}
-	return slices.DeleteFunc(names, func(name string) bool { return name == "otlp" })
+	return names
 }
 
 // autoexportMu guards the variables that build overrides, and autoexport's global

@@ -55,7 +55,7 @@ func StartAs(ctx context.Context, name string, s Settings, host Host, metrics pr
 	spans := build(env, otelenv.Traces, s.Traces, func() (sdktrace.SpanExporter, error) { return autoexport.NewSpanExporter(ctx) })
 	readers := build(env, otelenv.Metrics, s.Metrics, func() (sdkmetric.Reader, error) {
 		autoexport.WithFallbackMetricProducer(func(context.Context) (sdkmetric.Producer, error) {
-			return bridge.NewMetricProducer(bridge.WithGatherer(metrics)), nil
+			return bridge.NewMetricProducer(bridge.WithGatherer(withConventions{metrics})), nil
 		})
 		defer autoexport.WithFallbackMetricProducer(nil)
 		return autoexport.NewMetricReader(ctx)
@@ -103,11 +103,11 @@ func (e *Exporter) traceCalls(exporters []sdktrace.SpanExporter, who *resource.R
 		}
 		return err
 	})
-	e.Calls = otelgrpc.NewServerHandler(
+	e.Calls = serviceSpans{otelgrpc.NewServerHandler(
 		otelgrpc.WithTracerProvider(traces), otelgrpc.WithPropagators(propagation.TraceContext{}),
 		otelgrpc.WithMeterProvider(noop.NewMeterProvider()), // calls are among the host's own metrics
 		otelgrpc.WithFilter(filters.Not(filters.HealthCheck())),
-	)
+	)}
 }
 
 // Shutdown sends what was not sent yet, all at once and until ctx ends, and stops.

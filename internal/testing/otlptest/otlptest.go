@@ -19,21 +19,31 @@ import (
 
 // Receiver takes OTLP over gRPC on loopback and keeps it. Safe for concurrent use.
 type Receiver struct {
+	URL string // for OTEL_EXPORTER_OTLP_ENDPOINT
+
 	mu       sync.Mutex
 	spans    []*tracev1.Span
 	metrics  map[string]*metricv1.Metric // by name, as they came last
 	resource map[string]string
 }
 
-// Start starts a receiver that is gone when the test ends, and makes the standard
-// variables name it, so the test may not run in parallel with others.
+// Start is [Listen] that also makes the standard variables name the receiver, so the test
+// may not run in parallel with others.
 func Start(t *testing.T) *Receiver {
+	t.Helper()
+	r := Listen(t)
+	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", r.URL)
+	return r
+}
+
+// Listen starts a receiver that is gone when the test ends.
+func Listen(t *testing.T) *Receiver {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &Receiver{metrics: map[string]*metricv1.Metric{}}
+	r := &Receiver{URL: "http://" + l.Addr().String(), metrics: map[string]*metricv1.Metric{}}
 	server := grpc.NewServer()
 	tracesv1.RegisterTraceServiceServer(server, traces{r: r})
 	metricsv1.RegisterMetricsServiceServer(server, metrics{r: r})
@@ -43,7 +53,6 @@ func Start(t *testing.T) *Receiver {
 		_ = server.Serve(l)
 	}()
 	t.Cleanup(func() { server.Stop(); <-served })
-	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", "http://"+l.Addr().String())
 	return r
 }
 

@@ -6,7 +6,8 @@
 //	defer telemetry.Shutdown(ctx)
 //	client, err := dona.Dial(ctx, target, telemetry.Option())
 //
-// Each pick is a span named dona.call, a child of the context's span, with these attributes:
+// Each pick is a span named dona.call, a child of the context's span. In a dona.Ingress whose
+// requests have no span, the parent is the one in the traceparent header. The attributes are:
 //
 //	dona.service         the service
 //	dona.variant         the endpoint's variant
@@ -41,9 +42,11 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/metric"
+	"go.opentelemetry.io/otel/sdk/resource"
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/dodona-project/dodona/internal/process/otelenv"
+	"github.com/dodona-project/dodona/internal/process/otlp"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -53,8 +56,8 @@ const scope = "github.com/dodona-project/dodona/sdk/dona/donaotel"
 
 // Telemetry owns the exporters that [Start] creates.
 type Telemetry struct {
-	observer dona.Observer // nil = switched off
-	shutdown []func(context.Context) error
+	observer  dona.Observer // nil = switched off
+	providers otlp.Providers
 }
 
 // Start exports over OTLP (gRPC or HTTP), configured by the standard environment variables:
@@ -66,20 +69,17 @@ func Start(ctx context.Context) (*Telemetry, error) {
 	if env.Disabled() {
 		return &Telemetry{}, nil
 	}
-	traces, err := tracerProvider(ctx, env)
+	providers, err := otlp.Start(ctx, env, otlp.Config{
+		Traces: len(env.Exporters(otelenv.Traces)) > 0, Metrics: len(env.Exporters(otelenv.Metrics)) > 0, Resource: resource.Default(),
+	})
 	if err != nil {
 		return nil, err
-	}
-	t := &Telemetry{shutdown: []func(context.Context) error{traces.Shutdown}}
-	metrics, err := meterProvider(ctx, env)
-	if err != nil {
-		return nil, errors.Join(err, t.Shutdown(ctx))
 	}
 	for _, warning := range env.Warnings {
 		otel.Handle(errors.New(warning))
 	}
-	t.shutdown = append(t.shutdown, metrics.Shutdown)
-	if t.observer, err = NewObserver(traces, metrics); err != nil {
+	t := &Telemetry{providers: *providers}
+	if t.observer, err = NewObserver(providers.Traces, providers.Metrics); err != nil {
 		return nil, errors.Join(err, t.Shutdown(ctx))
 	}
 	return t, nil
@@ -89,13 +89,7 @@ func Start(ctx context.Context) (*Telemetry, error) {
 func (t *Telemetry) Option() dona.Option { return dona.WithObserver(t.observer) }
 
 // Shutdown flushes pending data, for as long as ctx allows, and stops the exporters.
-func (t *Telemetry) Shutdown(ctx context.Context) error {
-	var errs []error
-	for _, f := range t.shutdown {
-		errs = append(errs, f(ctx))
-	}
-	return errors.Join(errs...)
-}
+func (t *Telemetry) Shutdown(ctx context.Context) error { return t.providers.Shutdown(ctx) }
 
 type observer struct {
 	tracer    trace.Tracer
@@ -121,6 +115,7 @@ func NewObserver(traces trace.TracerProvider, metrics metric.MeterProvider) (don
 }
 
 func (ob *observer) Decided(ctx context.Context, o dona.Observation) func(dona.Outcome, bool) {
+	ctx = inCallersTrace(ctx)
 	d := &o.Decision
 	place := []attribute.KeyValue{attribute.String("dona.service", o.Service)}
 	if o.Err == nil {

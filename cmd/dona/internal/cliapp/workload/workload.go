@@ -32,10 +32,13 @@ type Workload struct {
 	Log      *slog.Logger          // stderr; JSON with --json
 	Identity cliapp.IdentitySource // nil without mTLS
 	Service  string                // of the identity; empty unless it is a workload identity
+
+	telemetry *telemetry // nil unless it is exported
 }
 
 // Dial creates a client from the global flags without waiting for a host.
-// Identity files are reloaded on change, and a workload identity is kept renewed.
+// Identity files are reloaded on change, and a workload identity is kept renewed. If the OTEL_*
+// variables name a collector, the client's decisions are exported to it.
 func Dial(ctx context.Context, a *cliapp.App, o Options, extra ...dona.Option) (*Workload, error) {
 	hosts, err := a.HostAddress()
 	if err != nil {
@@ -63,7 +66,11 @@ func Dial(ctx context.Context, a *cliapp.App, o Options, extra ...dona.Option) (
 			options = append(options, dona.WithMTLS())
 		}
 	}
-	options = append(options, dona.WithCaller(cmp.Or(w.Service, o.Caller), o.Region))
+	caller := cmp.Or(w.Service, o.Caller)
+	options = append(options, dona.WithCaller(caller, o.Region))
+	if w.telemetry = startTelemetry(context.WithoutCancel(ctx), a.Getenv, caller, w.Log); w.telemetry != nil {
+		options = append(options, dona.WithObserver(w.telemetry.observer))
+	}
 	if w.Client, err = dona.Dial(context.WithoutCancel(ctx), hosts, append(options, extra...)...); err != nil {
 		w.Close()
 		return nil, cliapp.Usagef("%v", err)
@@ -71,12 +78,16 @@ func Dial(ctx context.Context, a *cliapp.App, o Options, extra ...dona.Option) (
 	return w, nil
 }
 
-// Close deregisters endpoints and sends pending reports, within two seconds.
+// Close deregisters endpoints and sends pending reports, within two seconds. It then flushes
+// telemetry, within one more.
 func (w *Workload) Close() {
 	if w.Client != nil {
 		if err := w.Client.Close(); err != nil {
 			w.Log.Warn("could not deliver the final updates to a host", "error", err)
 		}
+	}
+	if w.telemetry != nil {
+		w.telemetry.close()
 	}
 	if w.Identity != nil {
 		_ = w.Identity.Close()
