@@ -142,7 +142,9 @@ func (p *Program) selectOutcome(f *flag, e *evaluation) hit {
 			e.skip(r.shares[0].outcome)
 		}
 	}
-	if f.limit >= bucket.Buckets || f.limit > 0 && e.canBucket() && e.unit.Bucket(f.key) < f.limit {
+	everyone := f.limit >= bucket.Buckets
+	bucketed := !everyone && f.limit > 0 && e.canBucket()
+	if everyone || bucketed && e.unit.Bucket(f.key) < f.limit {
 		return x.hit(KindFlagRollout, -1, x.rollout)
 	}
 	return hit{}

@@ -156,7 +156,9 @@ func (p *Program) evaluate(f *flag, e *evaluation, facts *[maxFacts]fact, row *b
 			return hit{kind: KindFlagTargeting, variant: r.variant, rule: int32(i)}
 		}
 	}
-	if f.limit >= bucket.Buckets || f.limit > 0 && e.canBucket() && f.bucket(row) < f.limit {
+	everyone := f.limit >= bucket.Buckets
+	bucketed := !everyone && f.limit > 0 && e.canBucket()
+	if everyone || bucketed && f.bucket(row) < f.limit {
 		return hit{kind: KindFlagRollout, variant: f.variant, rule: -1}
 	}
 	return hit{}
