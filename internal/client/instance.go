@@ -48,12 +48,13 @@ func (c *Client) noteListener(address net.Addr) {
 // noteRegistered is noteListener for an endpoint's address, if that is an IP address of this machine.
 func (c *Client) noteRegistered(address string) {
 	at, err := netip.ParseAddrPort(address)
-	if err == nil && isOwnAddress(at.Addr()) {
+	if err == nil && IsOwnAddress(at.Addr()) {
 		c.noteListener(net.TCPAddrFromAddrPort(at))
 	}
 }
 
-func isOwnAddress(ip netip.Addr) bool {
+// IsOwnAddress reports whether this machine has an IP address.
+func IsOwnAddress(ip netip.Addr) bool {
 	if ip.IsLoopback() {
 		return true
 	}

@@ -415,6 +415,10 @@ func (r *Registration) stream(ctx context.Context, h *host, accepted func()) err
 func (r *Registration) beat(sequence *uint64) *donav1.EndpointHeartbeat {
 	*sequence++
 	e := &r.endpoint
+	var plaintextCallers []string
+	if e.MTLS {
+		plaintextCallers = r.client.plaintextCallers()
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	failed := r.failed || r.newFailure
@@ -431,7 +435,7 @@ func (r *Registration) beat(sequence *uint64) *donav1.EndpointHeartbeat {
 		InstanceId: r.instance, Draining: r.draining || r.leaving || r.starting || failed, Failed: failed, Failure: failure,
 		ReleaseId: e.Release, AutoRollout: e.AutoRollout, Reconnected: r.leaseID != "", Rehearse: e.Rehearse, RehearseUrl: e.RehearseURL,
 		Explore: e.Explore, ExplorePages: e.ExplorePages, BakeSeconds: e.BakeSeconds, Inspect: e.Inspect, Errors: r.errorsToSend(*sequence),
-		Mtls: e.MTLS, Tcp: e.TCP, ExposedAddress: e.ExposedAddress}
+		Mtls: e.MTLS, Tcp: e.TCP, ExposedAddress: e.ExposedAddress, PlaintextCallers: plaintextCallers}
 }
 
 // errorsRepeatEvery is how often a stream repeats unchanged error counts, because a host may have lost them.

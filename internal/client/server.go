@@ -1,12 +1,15 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"slices"
+	"strconv"
+	"time"
 
 	"golang.org/x/net/http/httpguts"
 	"google.golang.org/grpc/health/grpc_health_v1"
@@ -26,7 +29,7 @@ func (c *Client) Serve(server *http.Server, listener net.Listener, config mtls.S
 		return err
 	}
 	c.noteListener(listener.Addr())
-	handler := &authorizingHandler{server: secured, next: server.Handler}
+	handler := &authorizingHandler{server: secured, next: server.Handler, keepAlive: KeepAlive(cmp.Or(server.IdleTimeout, server.ReadTimeout))}
 	if handler.next == nil {
 		handler.next = http.DefaultServeMux
 	}
@@ -54,6 +57,17 @@ func (c *Client) NewServer(config mtls.ServerConfig) (*mtls.Server, error) {
 	return &mtls.Server{ServerConfig: config, Gate: gate}, nil
 }
 
+// plaintextCallers returns those that the client's servers have recently admitted.
+func (c *Client) plaintextCallers() []string {
+	c.mu.Lock()
+	gate := c.gate
+	c.mu.Unlock()
+	if gate == nil {
+		return nil
+	}
+	return gate.PlaintextCallers()
+}
+
 type originKey struct{}
 
 type connContextFunc = func(context.Context, net.Conn) context.Context
@@ -69,8 +83,19 @@ func withOrigin(next connContextFunc) connContextFunc {
 
 // authorizingHandler passes the requests that its server admits to the application's handler.
 type authorizingHandler struct {
-	server *mtls.Server
-	next   http.Handler
+	server    *mtls.Server
+	next      http.Handler
+	keepAlive string
+}
+
+// KeepAlive returns the Keep-Alive header of a server that closes a connection after an idle time,
+// or never if that is not positive. It lets a quiet caller keep its connection.
+func KeepAlive(idle time.Duration) string {
+	const longest = 10 * time.Minute
+	if idle <= 0 || idle > longest {
+		idle = longest
+	}
+	return "timeout=" + strconv.Itoa(int(idle/time.Second))
 }
 
 func (h *authorizingHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -89,6 +114,9 @@ func (h *authorizingHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	delete(r.Header, protocol.UnitHeader) // or a handler that copies headers would pass it to anyone
+	if r.ProtoMajor == 1 && origin.Peer != nil {
+		w.Header().Set("Keep-Alive", h.keepAlive)
+	}
 	h.next.ServeHTTP(w, r.WithContext(admission.Context(ctx)))
 }
 

@@ -29,6 +29,8 @@ type forwarding struct {
 	hop    siteHop
 	result *Result
 
+	transparent bool // see [Ingress.BeTransparent]
+
 	proxied  httputil.ProxyRequest
 	out      http.Request
 	url      url.URL
@@ -115,7 +117,7 @@ func (x *forwarding) inform(status int, header textproto.MIMEHeader) error {
 // send forwards the outbound request and sets x.response.
 func (x *forwarding) send(upstream *ingressUpstream, config *Config) (err error) {
 	req, base := x.proxied.Out, upstream.HTTP1
-	if len(req.Header["Upgrade"]) == 0 && (config.HTTP2 || ingressrule.IsGRPC(req)) {
+	if x.usesHTTP2(config.HTTP2) {
 		base = upstream.HTTP2
 	}
 	switch {
@@ -130,6 +132,17 @@ func (x *forwarding) send(upstream *ingressUpstream, config *Config) (err error)
 		x.response, err = x.hop.sendObserved(base, req) //nolint:bodyclose // the same
 	}
 	x.result.Endpoint = x.hop.Endpoint
+	return x.received(err)
+}
+
+func (x *forwarding) usesHTTP2(always bool) bool {
+	req := x.proxied.Out
+	wanted := always || ingressrule.IsGRPC(req) || x.transparent && req.ProtoMajor == 2
+	return wanted && len(req.Header["Upgrade"]) == 0
+}
+
+// received ends the wait for x.response, and returns err.
+func (x *forwarding) received(err error) error {
 	x.mu.Lock()
 	x.responded = true
 	x.mu.Unlock()
@@ -137,10 +150,21 @@ func (x *forwarding) send(upstream *ingressUpstream, config *Config) (err error)
 		return err
 	}
 	// An HTTP/2 transport does not notice cancellation while it reads the request body.
-	if out := x.response.Request; req.ProtoMajor == 2 && x.response.ProtoMajor == 2 && out != nil && out.Body != nil {
+	isHTTP2 := x.out.ProtoMajor == 2 && x.response.ProtoMajor == 2
+	if out := x.response.Request; isHTTP2 && out != nil && out.Body != nil {
 		context.AfterFunc(out.Context(), func() { closeBody(out.Body) })
 	}
 	return nil
+}
+
+// respond gives the client x.response. x must not be used afterwards.
+func (x *forwarding) respond(w http.ResponseWriter, errorLog *log.Logger) {
+	if x.response.StatusCode == http.StatusSwitchingProtocols {
+		x.switchProtocols(w, errorLog)
+		return
+	}
+	x.relay(w)
+	x.recycle()
 }
 
 // switchProtocols has httputil.ReverseProxy validate a 101 response and relay the connection.
@@ -192,7 +216,7 @@ const flushDelay = 10 * time.Millisecond
 func (x *forwarding) readBody(w http.ResponseWriter, p []byte, stream bool) (int, error) {
 	if stream {
 		_ = http.NewResponseController(w).Flush() // the next write fails too
-	} else if !hop.Buffered(x.response.Body) {
+	} else if !isBuffered(x.response.Body) {
 		flushed := make(chan error, 1)
 		timer := time.AfterFunc(flushDelay, func() { flushed <- http.NewResponseController(w).Flush() })
 		defer func() {
@@ -202,6 +226,14 @@ func (x *forwarding) readBody(w http.ResponseWriter, p []byte, stream bool) (int
 		}()
 	}
 	return x.response.Body.Read(p)
+}
+
+// isBuffered reports whether the next read is known not to wait.
+func isBuffered(body io.Reader) bool {
+	if direct, ok := body.(hop.BufferedBody); ok {
+		return direct.Buffered() > 0
+	}
+	return body == http.NoBody || hop.Buffered(body)
 }
 
 func (x *forwarding) copyBody(w http.ResponseWriter) error {
@@ -238,6 +270,16 @@ func (x *forwarding) brokeOff(err error) error {
 	x.response.Trailer = http.Header{}
 	reply.setGRPCStatus(x.response.Trailer)
 	return nil
+}
+
+// borrowBody returns nil, or a body that the caller must close before its handler returns. An HTTP/2
+// transport has to close the real body, to end a stream whose client is not sending.
+func (x *forwarding) borrowBody() io.Closer {
+	if x.out.Body == nil || x.out.ProtoMajor == 2 {
+		return nil
+	}
+	x.out.Body = &borrowedBody{Reader: x.out.Body}
+	return x.out.Body
 }
 
 // borrowedBody is an HTTP/1 request body that the server closes. Closing it from the

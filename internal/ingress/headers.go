@@ -21,7 +21,7 @@ import (
 const maxQueryParameters = 10000
 
 var (
-	forwardingField = regexp.MustCompile(`(?i)^(forwarded$|x.forwarded.|x.real.ip$)`)
+	forwardingField = regexp.MustCompile(`(?i)^(forwarded$|x.forwarded.|x.real.ip$|dona.caller$|dona.forwarded.unit$)`)
 	invalidInPath   = regexp.MustCompile(`[^\w%/.~!$&'()*+,;=:@[\]-]+`)
 )
 
@@ -35,7 +35,10 @@ func (x *forwarding) prepare(in *http.Request, scheme string) error {
 	out := &x.out
 	x.proxied = httputil.ProxyRequest{In: in, Out: out}
 	x.url = *in.URL
-	x.url.Scheme, x.url.RawQuery = scheme, cleanQuery(in.URL.RawQuery)
+	x.url.Scheme = scheme
+	if !x.transparent {
+		x.url.RawQuery = cleanQuery(in.URL.RawQuery)
+	}
 	x.url.RawPath = escapeRawPath(in.URL.RawPath)
 	out.URL, out.Header, out.Trailer, out.Close = &x.url, x.outboundHeader(in), in.Trailer.Clone(), false
 	if in.ContentLength == 0 {
@@ -99,9 +102,14 @@ func (x *forwarding) outboundHeader(in *http.Request) http.Header {
 		switch {
 		case name == "Te" && httpguts.HeaderValuesContainsToken(values, "trailers"):
 			set(name, "trailers")
-		case name != "Forwarded" && name != "X-Forwarded-For" && !hopByHop(name, connection):
+		case hopByHop(name, connection):
+		case x.transparent, name != "Forwarded" && name != "X-Forwarded-For":
 			set(name, values...)
 		}
+	}
+	if x.transparent {
+		x.values = storage
+		return out
 	}
 	if client, _, err := net.SplitHostPort(in.RemoteAddr); err == nil {
 		set("X-Forwarded-For", client)
@@ -124,6 +132,13 @@ func (x *forwarding) outboundHeader(in *http.Request) http.Header {
 	set("Via", via)
 	x.values = storage
 	return out
+}
+
+// omitDefaultAgent stops net/http from adding its own User-Agent.
+func omitDefaultAgent(header http.Header) {
+	if header["User-Agent"] == nil {
+		header["User-Agent"] = nil
+	}
 }
 
 // hopByHop reports whether a header applies to one connection only.

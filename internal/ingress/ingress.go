@@ -53,6 +53,8 @@ type Ingress struct {
 	errorLog *log.Logger
 	only     *ingressUpstream // of Config.Service
 
+	transparent bool
+
 	routes atomic.Pointer[ingressRoutes]
 	rules  *client.IngressWatch // it runs unless only is set
 }
@@ -94,6 +96,10 @@ func New(c *client.Client, config Config) (*Ingress, error) {
 	return i, nil
 }
 
+// BeTransparent makes the ingress stand in for a direct connection between two services: a request
+// keeps its HTTP version, its query and its forwarding headers. Call it before the first request.
+func (i *Ingress) BeTransparent() { i.transparent = true }
+
 // run lasts until the client is closed.
 func (i *Ingress) run(ctx context.Context) {
 	if i.only == nil {
@@ -117,7 +123,7 @@ func (i *Ingress) Forward(w http.ResponseWriter, r *http.Request, result *Result
 	}
 	result.Service = upstream.site.Name()
 	x := forwardings.Get().(*forwarding)
-	x.Context, x.result = r.Context(), result
+	x.Context, x.result, x.transparent = r.Context(), result, i.transparent
 	x.hop.site, x.hop.Service, x.hop.Hooks = upstream.site, upstream.site.Service, &x.hop
 	x.hop.Timeout, x.hop.Failure, x.hop.Inbound = i.config.Timeout, i.config.Failure, w
 	x.hop.ServiceTimeout, x.hop.NoUploadTimeout = i.config.ServiceTimeout, i.config.NoUploadTimeout
@@ -134,11 +140,7 @@ func (i *Ingress) Forward(w http.ResponseWriter, r *http.Request, result *Result
 		replyBadRequest.write(w, r, result)
 		return
 	}
-	// An HTTP/2 transport has to close the body to end a stream whose client is not sending.
-	if x.out.Body != nil && r.ProtoMajor != 2 {
-		x.out.Body = &borrowedBody{Reader: x.out.Body}
-		defer closeBody(x.out.Body)
-	}
+	defer closeBody(x.borrowBody())
 	x.takePreviewToken(r)
 	if i.config.Rewrite != nil {
 		i.config.Rewrite(&x.proxied)
@@ -149,17 +151,12 @@ func (i *Ingress) Forward(w http.ResponseWriter, r *http.Request, result *Result
 	if x.servePreviewLink(w) {
 		return
 	}
-	if header := x.proxied.Out.Header; header["User-Agent"] == nil {
-		header["User-Agent"] = nil // stops net/http from adding its own
-	}
+	omitDefaultAgent(x.proxied.Out.Header)
 	if err := x.send(upstream, &i.config); err != nil {
 		x.failed(w, x.proxied.Out, err)
-	} else if x.response.StatusCode == http.StatusSwitchingProtocols {
-		x.switchProtocols(w, i.errorLog)
-	} else {
-		x.relay(w)
-		x.recycle()
+		return
 	}
+	x.respond(w, i.errorLog)
 }
 
 func (i *Ingress) route(r *http.Request) (_ *ingressUpstream, regions []string, _ *ingressReply) {

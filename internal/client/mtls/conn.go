@@ -67,12 +67,19 @@ func handshakeCause(err error) string {
 	return err.Error()
 }
 
-// noteAnonymous logs a caller that has not moved to mTLS, and repeats that until the connection
-// closes: a single stream may be all that it uses.
-func (c *Conn) noteAnonymous() {
-	if c.anonymous.CompareAndSwap(false, true) {
-		c.remind()
+// noteAnonymous records and logs a caller that has not moved to mTLS, and repeats the log line until
+// the connection closes: a single stream may be all that it uses.
+func (c *Conn) noteAnonymous(admittedBy *Server) {
+	if !c.anonymous.CompareAndSwap(false, true) {
+		return
 	}
+	c.mu.Lock()
+	c.gate.anonymous.add(c, admittedBy)
+	if c.closed {
+		c.gate.anonymous.remove(c)
+	}
+	c.mu.Unlock()
+	c.remind()
 }
 
 func (c *Conn) remind() {
@@ -108,6 +115,7 @@ func (c *Conn) Close() error {
 	if c.reminder != nil {
 		c.reminder.Stop()
 	}
+	c.gate.anonymous.remove(c)
 	c.mu.Unlock()
 	c.gate.mu.Lock()
 	delete(c.gate.conns, c)

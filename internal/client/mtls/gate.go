@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -23,6 +24,10 @@ import (
 
 const (
 	everyone = "*"
+
+	// RehearsalCaller names a host's rehearsal, which every service admits. No service can have this name.
+	RehearsalCaller = "@rehearsal"
+	rehearsalPrefix = "/rehearsal/"
 
 	// startupWait is how long after its start a gate makes callers wait for a host's list. A
 	// server can be registered before that list arrives, and a cached list may be outdated.
@@ -48,22 +53,26 @@ type Gate struct {
 	settled chan struct{}
 	settle  sync.Once
 
-	mu    sync.Mutex
-	conns map[*Conn]*Peer
+	mu        sync.Mutex
+	conns     map[*Conn]*Peer
+	anonymous anonymousCallers
 }
 
 // callerList is an immutable index of a CallerList.
 type callerList struct {
 	consumers  map[string]bool
 	reinstated map[string]int64 // of each revoked identity, by the digest of its ID; 0 = never
+	plaintext  donav1.CallerList_Plaintext
+	health     []*donav1.HealthRequest
 }
 
 // A Peer is the verified identity at the other end of a connection.
 type Peer struct {
-	id      spiffeid.ID
-	service string // empty unless it is a workload
-	digest  string
-	leaf    *x509.Certificate
+	id        spiffeid.ID
+	service   string // empty unless it is a workload
+	rehearses string // the service that it rehearses, or empty
+	digest    string
+	leaf      *x509.Certificate
 }
 
 // PeerOf returns the peer of a handshake with [Gate.TLSConfig], or nil if it sent no certificate.
@@ -77,7 +86,11 @@ func PeerOf(state *tls.ConnectionState) *Peer {
 		return nil
 	}
 	digest := sha256.Sum256([]byte(id.String()))
-	return &Peer{id: id, service: serviceOf(id), digest: string(digest[:]), leaf: leaf}
+	peer := &Peer{id: id, service: serviceOf(id), digest: string(digest[:]), leaf: leaf}
+	if service, ok := strings.CutPrefix(id.Path(), rehearsalPrefix); ok {
+		peer.rehearses = service
+	}
+	return peer
 }
 
 // NewGate returns the gate of the service that the source's SVID names.
@@ -118,6 +131,7 @@ func (g *Gate) HasList() bool { return g.list.Load() != nil }
 // would end a WebSocket, or a stream whose handler ignores its context.
 func (g *Gate) Use(message *donav1.CallerList) {
 	list := &callerList{consumers: map[string]bool{}, reinstated: map[string]int64{}}
+	list.plaintext, list.health = message.GetPlaintext(), message.GetHealthRequests()
 	for _, consumer := range message.GetConsumers() {
 		list.consumers[consumer] = true
 	}
@@ -135,6 +149,42 @@ func (g *Gate) Use(message *donav1.CallerList) {
 			_ = conn.Close() // its server may have closed it too
 		}
 	}
+	for conn, server := range g.anonymous.open() {
+		if !server.admitsPlaintext() {
+			g.warnings.warn("closed a caller's connection", "address", hostOf(conn.RemoteAddr()), "reason", "plaintext is forbidden")
+			_ = conn.Close()
+		}
+	}
+}
+
+// HealthRequest returns the request of the service's health check that has a target, or nil.
+func (g *Gate) HealthRequest(target string) *donav1.HealthRequest {
+	if list := g.list.Load(); list != nil {
+		for _, request := range list.health {
+			if request.GetPath() == target {
+				return request
+			}
+		}
+	}
+	return nil
+}
+
+// PlaintextCallers returns the IP addresses that have recently been served without a certificate.
+func (g *Gate) PlaintextCallers() []string { return g.anonymous.addresses() }
+
+func (g *Gate) plaintext() donav1.CallerList_Plaintext {
+	if list := g.list.Load(); list != nil {
+		return list.plaintext
+	}
+	return donav1.CallerList_PLAINTEXT_UNSPECIFIED
+}
+
+// nameOf returns the service that a peer calls as, or "" if it may call none.
+func (g *Gate) nameOf(peer *Peer) string {
+	if peer.rehearses == g.Service {
+		return RehearsalCaller
+	}
+	return peer.service
 }
 
 // SetProblem records why no host has provided a list.
@@ -154,15 +204,15 @@ func (g *Gate) awaitStartup() {
 
 // authorize returns why the current list rejects a peer, in words that the peer may read.
 func (g *Gate) authorize(peer *Peer) error {
-	list := g.list.Load()
+	list, caller := g.list.Load(), g.nameOf(peer)
 	switch {
-	case peer.service == "":
+	case caller == "":
 		return fmt.Errorf("%s admits only SPIFFE IDs with the path /svc/<service>, got %s", g.Service, peer.id)
 	case list == nil:
 		return g.noListError()
 	case list.revokes(peer):
 		return revokedError(peer)
-	case !list.consumers[everyone] && !list.consumers[peer.service]:
+	case caller != RehearsalCaller && !list.consumers[everyone] && !list.consumers[caller]:
 		return fmt.Errorf("%s is not shared with %s; an operator can grant access with dona share set", g.Service, peer.service)
 	}
 	return nil

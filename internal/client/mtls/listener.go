@@ -62,7 +62,7 @@ func (l *listener) acceptAll(config *tls.Config) {
 			continue
 		}
 		go func() {
-			conn, err := l.prepare(raw, config)
+			conn, err := l.gate.Handshake(l.open, raw, config)
 			if err != nil {
 				_ = raw.Close()
 			} else if !l.deliver(accepted{conn: conn}) {
@@ -81,17 +81,19 @@ func (l *listener) deliver(result accepted) bool {
 	}
 }
 
-func (l *listener) prepare(raw net.Conn, config *tls.Config) (net.Conn, error) {
-	stop := context.AfterFunc(l.open, func() { _ = raw.Close() })
+// Handshake returns a *tls.Conn if a connection starts with a TLS handshake, and otherwise a *Conn.
+// config must come from [Gate.Secure]. After an error, the caller has to close raw.
+func (g *Gate) Handshake(ctx context.Context, raw net.Conn, config *tls.Config) (net.Conn, error) {
+	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	defer stop()
-	conn, isTLS, err := l.gate.Accept(raw)
+	conn, isTLS, err := g.Accept(raw)
 	if err != nil {
 		return nil, err
 	}
 	if err := raw.SetReadDeadline(time.Time{}); err != nil || !isTLS {
 		return conn, err
 	}
-	ctx, cancel := context.WithTimeout(l.open, HandshakeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, HandshakeTimeout)
 	defer cancel()
 	secure := tls.Server(conn, config)
 	err = secure.HandshakeContext(ctx)
@@ -100,7 +102,7 @@ func (l *listener) prepare(raw net.Conn, config *tls.Config) (net.Conn, error) {
 	return secure, err
 }
 
-// OriginOf identifies the caller on a connection from [Gate.Listener]. Any other connection is anonymous.
+// OriginOf identifies the caller on a connection from [Gate.Handshake]. Any other connection is anonymous.
 func OriginOf(conn net.Conn) Origin {
 	if secure, ok := conn.(*tls.Conn); ok {
 		conn = secure.NetConn()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/protocol"
 	"github.com/dodona-project/dodona/internal/spec/name"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // ServerConfig is dona.ServerConfig, which documents the fields.
@@ -36,6 +37,9 @@ func (c ServerConfig) Check() error {
 type Server struct {
 	ServerConfig
 	Gate *Gate
+
+	// FollowsService admits plaintext while the hosts say that the service accepts it.
+	FollowsService bool
 }
 
 // An Origin is the other end of a call's connection.
@@ -52,10 +56,11 @@ type Call struct {
 	UnitHeader    []string
 }
 
-// An Admission is what a handler may rely on. Both fields are empty for an anonymous caller.
+// An Admission is what a handler may rely on. Caller and Unit are empty for an anonymous caller.
 type Admission struct {
-	Caller string
-	Unit   string
+	Caller     string
+	Unit       string
+	HealthOnly bool // any other request of this caller would be rejected
 }
 
 // Admit authorizes a call. The caller may read the error.
@@ -72,24 +77,41 @@ func (s *Server) Admit(call Call) (Admission, error) {
 		return s.admission(call), nil
 	}
 	if err == nil || call.IsHealthCheck {
-		return Admission{}, nil
+		return Admission{HealthOnly: err != nil}, nil
 	}
 	s.Gate.warnings.warn("rejected a call", "address", hostOf(call.Address), "reason", err.Error())
 	return Admission{}, err
 }
 
 func (s *Server) admitAnonymous(call Call) error {
-	if !s.AllowPlaintext {
-		return fmt.Errorf("%s requires mTLS with a workload identity; see dona.WithMTLS or dona proxy --upstream-spiffe", s.Gate.Service)
+	if s.FollowsService {
+		s.Gate.awaitStartup()
 	}
-	if !call.IsHealthCheck && call.Conn != nil {
-		call.Conn.noteAnonymous()
+	if !call.IsHealthCheck && call.Conn != nil && s.admitsPlaintext() {
+		call.Conn.noteAnonymous(s) // before the decision, so that a later list finds the connection
 	}
-	return nil
+	switch {
+	case s.admitsPlaintext():
+		return nil
+	case s.FollowsService && !s.Gate.HasList():
+		return fmt.Errorf("%s %w", s.Gate.Service, ErrNoList)
+	}
+	return fmt.Errorf("%s requires mTLS with a workload identity; call it through dona run --call, dona proxy --identity or the SDK", s.Gate.Service)
+}
+
+func (s *Server) admitsPlaintext() bool {
+	switch s.Gate.plaintext() {
+	case donav1.CallerList_PLAINTEXT_FORBIDDEN:
+		return false
+	case donav1.CallerList_PLAINTEXT_ALLOWED:
+		return s.AllowPlaintext || s.FollowsService
+	default:
+		return s.AllowPlaintext
+	}
 }
 
 func (s *Server) admission(call Call) Admission {
-	admission := Admission{Caller: call.Peer.service}
+	admission := Admission{Caller: s.Gate.nameOf(call.Peer)}
 	if slices.Contains(s.UnitFrom, everyone) || slices.Contains(s.UnitFrom, admission.Caller) {
 		admission.Unit = protocol.DecodeUnit(call.UnitHeader)
 	}

@@ -26,6 +26,8 @@ var order = [][]string{
 		"internal/testing/pooldemo",
 		"internal/testing/proxytest",
 		"cmd/dona/internal/poolserve",
+		"cmd/dona/internal/sidecar",
+		"cmd/dona/internal/tunnel",
 		"cmd/dona/internal/proxy/...",
 		"cmd/dona/internal/register",
 		"cmd/dona/internal/agent",

@@ -42,6 +42,7 @@ var (
 	thresholdFlags   = helpGroup{"Rollback thresholds", "max-error max-latency max-latency-ratio latency-percentile compare-stable max-crashes hang-after"}
 	checkFlags       = helpGroup{"Additional checks", "query prometheus max min provider provider-config advisory analysis-file"}
 	checkTimingFlags = helpGroup{"Check timing and tolerance", "when query-interval query-timeout query-delay initial-delay skip-steps failure-limit after-promotion"}
+	sidecarFlags     = helpGroup{"mTLS and calls to other services", "mtls call tcp app-address"}
 	healthFlags      = helpGroup{"Health check", "health health-host health-interval health-timeout health-failures"}
 	shutdownFlags    = helpGroup{"Shutdown", "drain-timeout last-drain-timeout stop-signal stop-timeout"}
 	endpointFlags    = helpGroup{"Endpoint details", "region zone label capacity id release"}
@@ -53,8 +54,8 @@ var (
 
 // flagGroups divides long lists of flags.
 var flagGroups = map[string][]helpGroup{
-	"dona run":      {{"Application", "variant address check-listener done-file rehearse rehearse-url explore explore-pages bake inspect"}, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags},
-	"dona register": {{"Application", "variant address"}, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags},
+	"dona run":      {{"Application", "variant address check-listener done-file rehearse rehearse-url explore explore-pages bake inspect"}, sidecarFlags, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags},
+	"dona register": {{"Application", "variant address"}, sidecarFlags, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags},
 	"dona proxy": {
 		{"Serving", "listen service sites sticky compress no-via cache-dir"},
 		{"HTTPS", "domain acme-dir acme-email acme-url redirect-listen tls-cert tls-key"},

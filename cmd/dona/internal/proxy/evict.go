@@ -2,12 +2,15 @@ package proxy
 
 import (
 	"crypto/tls"
+	"maps"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/dodona-project/dodona/internal/client/hop"
+	"github.com/dodona-project/dodona/internal/client/mtls"
 )
 
 const (
@@ -38,6 +41,8 @@ func clientOf(conn net.Conn) *clientConn {
 	case *tls.Conn:
 		return clientOf(c.NetConn())
 	case *replayConn:
+		return clientOf(c.Conn)
+	case *mtls.Conn:
 		return clientOf(c.Conn)
 	case replayTLSConn:
 		return clientOf(c.Conn)
@@ -90,6 +95,18 @@ func (s *connSet) takeIdlest() (idlest *clientConn) {
 	return idlest
 }
 
+// closeIdle closes every connection that is between requests.
+func (s *connSet) closeIdle() {
+	s.mu.Lock()
+	conns := slices.Collect(maps.Keys(s.conns))
+	s.mu.Unlock()
+	for _, c := range conns {
+		if c.idleSince.Load() != 0 {
+			_ = c.Close()
+		}
+	}
+}
+
 func (l *listener) takeSlot() bool {
 	select {
 	case l.slots <- struct{}{}:
@@ -111,7 +128,7 @@ func (l *listener) displace(conn net.Conn) (admitted bool) {
 		if admitted = l.takeSlot(); admitted || canPeek && peeker.Quiet() {
 			return admitted
 		}
-		if idlest := l.open.takeIdlest(); idlest != nil {
+		if idlest := l.server.open.takeIdlest(); idlest != nil {
 			_ = idlest.Close()
 			admitted = l.takeSlot()
 		}

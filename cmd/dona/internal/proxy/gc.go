@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"context"
+	"os"
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/gctune"
@@ -18,11 +19,15 @@ const (
 	heavyGarbage = 40 << 20
 )
 
-// TuneGC sets the garbage collector's target until ctx ends. The allowance follows the rate
-// at which requests leave garbage: little for HTTP/1.1, much for HTTP/2.
-func (s *Server) TuneGC(ctx context.Context) {
+// TuneGC sets the garbage collector's target until ctx ends, unless the environment does. The allowance
+// follows the rate at which requests leave garbage: little for HTTP/1.1, much for HTTP/2.
+// bufferBytes is that of Config.
+func TuneGC(ctx context.Context, bufferBytes int64) {
+	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
+		return
+	}
 	var buffers float64 // the limit of buffered uploads, for which the heap must not double
-	if limit := float64(s.buffers.limit); limit > 0 {
+	if limit := float64(bufferBytes); limit > 0 {
 		buffers = max(minBufferTotal, 4*limit)
 	}
 	gctune.Start(ctx, func(live, garbageRate float64) int {

@@ -55,7 +55,7 @@ func (s *Server) serveRequest(rw http.ResponseWriter, r *http.Request) {
 		w.reject(http.StatusServiceUnavailable, "overloaded", "too many requests in progress\n")
 		return
 	}
-	router := s.ingressFor(r.Host)
+	router := s.routerFor(r.Host)
 	if router == nil {
 		w.rejectRemovedSite()
 		return
@@ -85,6 +85,22 @@ func (s *Server) serveRequest(rw http.ResponseWriter, r *http.Request) {
 		panic(http.ErrAbortHandler)
 	}
 	w.complete = true
+}
+
+// A router forwards a request, and describes what became of it.
+type router interface {
+	Forward(http.ResponseWriter, *http.Request, *ingress.Result)
+}
+
+// routerFor returns nil for the name of a removed site.
+func (s *Server) routerFor(host string) router {
+	if s.inbound != nil {
+		return s.inbound
+	}
+	if site := s.ingressFor(host); site != nil {
+		return site
+	}
+	return nil
 }
 
 // http2Stream is a request whose context lets the ingress reuse its state.
@@ -147,6 +163,8 @@ func (w *response) WriteHeader(status int) {
 		// For HTTP/2, it turns the header into GOAWAY.
 		if w.server.stopping.Load() || w.server.membership.withdrawn() || w.request.ProtoMajor == 1 && (w.uploading() || w.ambiguous()) {
 			h.Set("Connection", "close")
+		} else if w.server.inbound != nil && w.request.ProtoMajor == 1 {
+			h["Keep-Alive"] = keepAlive
 		}
 		if w.server.config.Compress && !w.grpc {
 			w.compressor = newCompressor(w)
@@ -263,6 +281,8 @@ func (w *response) finish() {
 	case "upstream_timeout":
 		s.warn("request failed", "service", result.Service, "endpoint", result.Endpoint.Address, "reason", result.Reason, "error", result.Err,
 			"advice", "for long polls or slow pages, raise --upstream-timeout in dona policy set or dona proxy")
+	case ingress.ApplicationError:
+		s.warn("the application did not respond to a request", "error", result.Err)
 	case "no_endpoint", "upstream_error":
 		s.warn("request failed", "service", result.Service, "endpoint", result.Endpoint.Address, "reason", result.Reason, "error", result.Err)
 	}

@@ -33,10 +33,7 @@ func (s *Server) rewrite(p *httputil.ProxyRequest) {
 	if s.config.Compress {
 		restoreTags(out)
 	}
-	if ids := out[requestIDHeader]; len(ids) == 0 || ids[0] == "" {
-		ids = []string{newRequestID()}
-		in[requestIDHeader], out[requestIDHeader] = ids, ids // the access log reads the inbound request
-	}
+	addRequestID(p)
 	trusted := s.trusts(p.In)
 	for name := range out {
 		switch name {
@@ -56,6 +53,14 @@ func (s *Server) rewrite(p *httputil.ProxyRequest) {
 		if values := in[name]; len(values) > 0 {
 			out[name] = values
 		}
+	}
+}
+
+func addRequestID(p *httputil.ProxyRequest) {
+	in, out := p.In.Header, p.Out.Header
+	if ids := out[requestIDHeader]; len(ids) == 0 || ids[0] == "" {
+		ids = []string{newRequestID()}
+		in[requestIDHeader], out[requestIDHeader] = ids, ids // the access log reads the inbound request
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/internal/wire"
 	"github.com/dodona-project/dodona/internal/client/hop"
+	"github.com/dodona-project/dodona/internal/client/mtls"
 )
 
 // pollingSocket is a socket.Conn on Linux. It reports a departed peer without being read.
@@ -46,7 +47,7 @@ type http1Conn struct {
 
 func newHTTP1Conn(l *listener, conn net.Conn, socket pollingSocket) *http1Conn {
 	c := &http1Conn{listener: l, conn: conn, socket: socket, client: clientOf(conn)}
-	c.ctx.Context, c.ctx.cancel = context.WithCancel(context.WithoutCancel(l.running))
+	c.ctx.Context, c.ctx.cancel = context.WithCancel(l.server.connContext(context.WithoutCancel(l.running), conn))
 	c.request = (&http.Request{Header: http.Header{}, RemoteAddr: conn.RemoteAddr().String()}).WithContext(&c.ctx)
 	c.response = http1Response{conn: conn, request: c.request, header: http.Header{}}
 	c.response.writer.Reset(conn)
@@ -72,6 +73,9 @@ func (c *http1Conn) serve() net.Conn {
 	timeout := c.listener.server.headerTimeout()
 	c.socket.SetReadTimeout(timeout)
 	c.reader.Reset(c.socket)
+	if peeked, ok := c.conn.(*mtls.Conn); ok {
+		c.reader.Reset(peeked)
+	}
 	if secure, ok := c.conn.(*tls.Conn); ok {
 		// net/http logs a failed handshake, and responds to plaintext HTTP.
 		if secure.Handshake() != nil {

@@ -121,7 +121,7 @@ func (m *membership) closeUnused(l *listener) {
 		case <-time.After(quietTime):
 		}
 		for m.unused() {
-			conn := l.open.takeIdlest()
+			conn := l.server.open.takeIdlest()
 			if conn == nil {
 				break
 			}

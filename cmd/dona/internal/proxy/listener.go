@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/socket"
+	"github.com/dodona-project/dodona/internal/client/mtls"
 )
 
 // acceptPause is the wait after a failed accept, such as for lack of file descriptors.
@@ -22,7 +23,7 @@ const closeWait = time.Second
 // listener admits client connections and serves each as an http1Conn. It is also the
 // net.Listener from which net/http gets the connections that an http1Conn cannot serve.
 type listener struct {
-	*net.TCPListener
+	net.Listener
 	server   *Server
 	handler  http.Handler
 	tls      *tls.Config     // nil = plaintext
@@ -32,7 +33,6 @@ type listener struct {
 	slots   chan struct{} // one element for each open connection
 	silent  atomic.Int64  // connections that have not sent their first request yet
 	waiting atomic.Int64  // connections that have no slot yet
-	open    connSet
 	others  chan net.Conn
 	closed  context.Context // ends when net/http stops accepting
 	close   context.CancelFunc
@@ -42,7 +42,7 @@ type listener struct {
 // or is closed, so that its client can fail over instead of waiting in the backlog.
 func (l *listener) admit() error {
 	for {
-		tcp, err := l.AcceptTCP()
+		tcp, err := l.Listener.Accept()
 		var failed *net.OpError
 		if errors.As(err, &failed) && failed.Temporary() {
 			l.server.warn("cannot accept a connection", "error", err)
@@ -60,24 +60,30 @@ func (l *listener) serve(tcp net.Conn, admitted bool) {
 	raw, metrics := socket.Adopt(tcp), l.server.metrics
 	if !admitted && !l.displace(raw) {
 		l.silent.Add(-1)
-		metrics.rejected.Inc()
+		metrics.countRejected()
 		_ = raw.Close()
 		l.server.warn("connection rejected; raise --max-connections", "limit", cap(l.slots))
 		return
 	}
-	metrics.connections.Inc()
+	metrics.addConnections(1)
 	stop := context.AfterFunc(l.running, func() { _ = raw.Close() })
 	client := &clientConn{Conn: raw, timeout: l.server.config.ClientTimeout}
 	client.release = sync.OnceFunc(func() {
 		stop()
-		l.open.remove(client)
+		l.server.open.remove(client)
 		<-l.slots
-		metrics.connections.Dec()
+		metrics.addConnections(-1)
 	})
-	l.open.add(client)
+	l.server.open.add(client)
 	var conn net.Conn = client
 	if l.tls != nil {
 		conn = tls.Server(conn, l.tls)
+	}
+	if inbound := l.server.inbound; inbound != nil {
+		if conn = inbound.accept(l.draining, client); conn == nil {
+			l.silent.Add(-1)
+			return
+		}
 	}
 	if watcher, ok := raw.(pollingSocket); !ok {
 		l.silent.Add(-1)
@@ -110,6 +116,7 @@ type clientConn struct {
 	net.Conn  // not *net.TCPConn, whose ReadFrom would bypass Write
 	timeout   time.Duration
 	release   func()
+	origin    mtls.Origin                // set only on the mTLS port of an application
 	batch     atomic.Pointer[writeBatch] // set for HTTP/2
 	congested atomic.Bool                // a write has had to wait
 	idleSince atomic.Int64               // nanoseconds after epoch; 0 = not idle

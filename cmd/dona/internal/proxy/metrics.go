@@ -23,7 +23,7 @@ import (
 // readyWait is how long a readiness check waits for the routing configuration.
 const readyWait = 200 * time.Millisecond
 
-// metrics have no label whose value a client can choose.
+// metrics have no label whose value a client can choose. A nil *metrics records nothing.
 type metrics struct {
 	registry         *prometheus.Registry
 	requests, errors *prometheus.CounterVec
@@ -99,7 +99,22 @@ func (s *Server) stale() bool {
 	return s.ingress.Problem() != nil
 }
 
+func (m *metrics) addConnections(n float64) {
+	if m != nil {
+		m.connections.Add(n)
+	}
+}
+
+func (m *metrics) countRejected() {
+	if m != nil {
+		m.rejected.Inc()
+	}
+}
+
 func (m *metrics) observe(w *response, elapsed time.Duration) {
+	if m == nil {
+		return
+	}
 	service, variant := w.result.Service, w.result.Endpoint.Variant
 	key := seriesKey{service, variant, w.grpcStatus(), w.status}
 	cached, known := m.series.Load(key)

@@ -1,4 +1,4 @@
-// Package proxy is the server behind dona proxy. Routing and forwarding are done by
+// Package proxy is the server behind dona proxy and the HTTP ports of dona run. Routing and forwarding are done by
 // package ingress; this package adds what a public listener needs: TLS, limits for slow
 // clients, trusted forwarding headers, metrics, an access log and graceful shutdown. On Linux
 // it serves ordinary HTTP/1.1 requests itself, and leaves all others to net/http.
@@ -68,13 +68,15 @@ type Server struct {
 	client    *dona.Client
 	ingress   *ingress.Ingress
 	sites     sites
-	metrics   *metrics
+	metrics   *metrics // nil = none
+	open      connSet
 	accessLog *logqueue.Queue // nil = none
 	warnings  *rate.Limiter
 	buffers   bodyBuffers
 
 	members    map[string]*Server // the servers of Join, by service
 	membership *membership        // nil unless this is one of them
+	inbound    *inbound           // nil unless this is the mTLS port of an application
 
 	collectedBytes atomic.Int64 // of the bodies that are compressed in one step
 
@@ -115,7 +117,7 @@ func (s *Server) Ready(ctx context.Context) error { return s.ingress.Ready(ctx) 
 
 // Serve proxies requests on public, serves metrics and health checks on admin, and redirects to
 // HTTPS on redirect. Only public is required. When ctx ends it shuts down gracefully and returns nil.
-func (s *Server) Serve(ctx context.Context, public, admin, redirect *net.TCPListener) error {
+func (s *Server) Serve(ctx context.Context, public net.Listener, admin, redirect *net.TCPListener) error {
 	if s.config.AccessLog != nil {
 		s.accessLog = logqueue.AccessLog(s.config.AccessLog, s.config.Log)
 		defer s.accessLog.Close()
@@ -137,14 +139,15 @@ func (s *Server) Serve(ctx context.Context, public, admin, redirect *net.TCPList
 	server := s.httpServer(http.HandlerFunc(s.handle))
 	server.BaseContext = func(net.Listener) context.Context { return running }
 	server.ConnState = trackIdle
+	server.ConnContext = s.connContext
 	// By default, one upload that its endpoint does not read uses up the connection's window.
 	server.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 1 << 20, MaxReceiveBufferPerConnection: 4<<20 - 1}
 	server.Protocols = &http.Protocols{}
 	server.Protocols.SetHTTP1(true)
-	server.Protocols.SetHTTP2(s.config.Secure())
+	server.Protocols.SetHTTP2(s.config.Secure() || s.inbound != nil)
 	server.Protocols.SetUnencryptedHTTP2(!s.config.Secure())
 	l := &listener{
-		TCPListener: public, server: s, handler: server.Handler, running: context.WithValue(running, http.ServerContextKey, server),
+		Listener: public, server: s, handler: server.Handler, running: context.WithValue(running, http.ServerContextKey, server),
 		slots: make(chan struct{}, s.config.MaxConnections), others: make(chan net.Conn), tls: s.config.tlsConfig(),
 	}
 	l.closed, l.close = context.WithCancel(running)
@@ -178,7 +181,9 @@ func (s *Server) Serve(ctx context.Context, public, admin, redirect *net.TCPList
 	}
 	s.stopping.Store(true)
 	leave()
-	s.config.Log.Info("shutting down", "in_flight", s.inFlight.Load())
+	if s.metrics != nil { // otherwise it is one of the ports of dona run
+		s.config.Log.Info("shutting down", "in_flight", s.inFlight.Load())
+	}
 	if !errors.Is(context.Cause(ctx), ErrReplaced) {
 		s.unready.Store(true)
 		time.Sleep(s.config.ShutdownDelay)
@@ -187,8 +192,19 @@ func (s *Server) Serve(ctx context.Context, public, admin, redirect *net.TCPList
 	}
 	_, _ = public.Close(), redirect.Close() // Close accepts a nil receiver
 	<-l.draining.Done()
+	if s.inbound != nil && !s.inbound.probe() { // no request that is on its way could be served
+		s.open.closeIdle()
+	}
 	s.shutdown(server, l, abort)
 	return err
+}
+
+// connContext adds to the context of a connection's requests.
+func (s *Server) connContext(ctx context.Context, conn net.Conn) context.Context {
+	if s.inbound == nil {
+		return ctx
+	}
+	return context.WithValue(ctx, originKey{}, &clientOf(conn).origin)
 }
 
 func (s *Server) headerTimeout() time.Duration { return min(headerTimeout, s.config.ClientTimeout) }

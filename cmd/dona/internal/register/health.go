@@ -129,7 +129,7 @@ func (s *supervisor) watchHealth(ctx context.Context, changes chan<- healthChang
 		}
 		for streak := 0; streak < threshold && backoff.Sleep(ctx, s.Health.Interval) == nil; {
 			streak++
-			if err = s.Health.check(ctx, s.Endpoint.Address); (err == nil) == healthy {
+			if err = s.Health.check(ctx, s.appAddress()); (err == nil) == healthy {
 				streak = 0
 			}
 		}
@@ -144,10 +144,18 @@ func (s *supervisor) watchHealth(ctx context.Context, changes chan<- healthChang
 	}
 }
 
-// awaitStartup also connects to the address itself: a health URL can pass while the
-// advertised address is wrong.
+// checkListening is check that also connects to the address itself: a health URL can pass while
+// nothing listens there.
+func (h Health) checkListening(ctx context.Context, address string) error {
+	err := h.check(ctx, address)
+	if err == nil && h.URL != "" {
+		err = Health{Timeout: h.Timeout}.check(ctx, address)
+	}
+	return err
+}
+
 func (s *supervisor) awaitStartup(ctx context.Context, report func(healthChange)) bool {
-	h, address := s.Health, s.Endpoint.Address
+	h, address := s.Health, s.appAddress()
 	if s.AwaitHTTP && h.URL == "" {
 		h.URL = "http://" + address + "/"
 		h.Timeout = max(h.Timeout, firstPageTimeout)
@@ -159,10 +167,7 @@ func (s *supervisor) awaitStartup(ctx context.Context, report func(healthChange)
 	})
 	pause, slow, logged := min(startupInterval, h.Interval), time.Now().Add(slowStartup), time.Time{}
 	for {
-		err := h.check(ctx, address)
-		if err == nil && h.URL != "" {
-			err = Health{Timeout: h.Timeout}.check(ctx, address)
-		}
+		err := h.checkListening(ctx, address)
 		if err == nil {
 			err = s.checkListener()
 		}

@@ -1,11 +1,17 @@
 package register
 
 import (
+	"context"
+	"encoding/binary"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
+	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -47,17 +53,46 @@ func anyForeign(list func() map[string]bool, pid int) bool {
 
 // listeners returns the sockets that listen on port, named as in /proc/PID/fd.
 func listeners(port int) map[string]bool {
+	sockets := map[string]bool{}
+	for inode := range listeningOn(port) {
+		sockets["socket:["+inode+"]"] = true
+	}
+	return sockets
+}
+
+// listenAddresses returns the addresses of the sockets that listen on a port.
+func listenAddresses(_ context.Context, port string) []netip.AddrPort {
+	number, _ := strconv.Atoi(port) // it has been validated
+	return slices.SortedFunc(maps.Values(listeningOn(number)), netip.AddrPort.Compare)
+}
+
+// listeningOn returns the addresses of the sockets that listen on port, by inode.
+func listeningOn(port int) map[string]netip.AddrPort {
 	const address, state, inode, listening = 1, 3, 9, "0A"
-	sockets, suffix := map[string]bool{}, fmt.Sprintf(":%04X", port)
+	sockets, suffix := map[string]netip.AddrPort{}, fmt.Sprintf(":%04X", port)
 	for _, file := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
 		table, _ := os.ReadFile(file) // missing if the protocol is disabled
 		for line := range strings.Lines(string(table)) {
-			if f := strings.Fields(line); len(f) > inode && f[state] == listening && strings.HasSuffix(f[address], suffix) {
-				sockets["socket:["+f[inode]+"]"] = true
+			f := strings.Fields(line)
+			if len(f) <= inode || f[state] != listening {
+				continue
+			}
+			if ip, found := strings.CutSuffix(f[address], suffix); found {
+				sockets[f[inode]] = netip.AddrPortFrom(parseKernelIP(ip), uint16(port))
 			}
 		}
 	}
 	return sockets
+}
+
+// parseKernelIP parses an address that is printed as 32-bit words in the machine's byte order.
+func parseKernelIP(text string) netip.Addr {
+	raw, _ := hex.DecodeString(text) // an invalid address is not loopback
+	for word := range slices.Chunk(raw, 4) {
+		binary.NativeEndian.PutUint32(word, binary.BigEndian.Uint32(word))
+	}
+	ip, _ := netip.AddrFromSlice(raw)
+	return ip.Unmap()
 }
 
 // belongsTo reports whether a live process or one of its ancestors is in the group of leader.

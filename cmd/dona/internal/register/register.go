@@ -4,6 +4,7 @@
 package register
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -52,6 +53,17 @@ type Config struct {
 	Reload       <-chan os.Signal // forwarded to Command; nil without one
 	Log          *slog.Logger
 
+	// AppAddress is where the application listens, if dona accepts mTLS for it at Endpoint.Address.
+	AppAddress string
+
+	// RefuseExposure stops a command that other machines can reach without mTLS. Otherwise the hosts
+	// are told.
+	RefuseExposure bool
+
+	// Linger delays the return after a stop signal, because an application without a Command may
+	// still be making calls through dona. Optional.
+	Linger time.Duration
+
 	// LastDrainTimeout limits a drain while no other endpoint can serve. Optional.
 	LastDrainTimeout time.Duration
 
@@ -88,7 +100,11 @@ type supervisor struct {
 	starting     *dona.Registration // reports a slow start until then; nil otherwise
 	served       bool               // a host has accepted a registration
 	healthySince time.Time          // zero while the health check fails
+
+	exposureChecked time.Time
 }
+
+func (c *Config) appAddress() string { return cmp.Or(c.AppAddress, c.Endpoint.Address) }
 
 // Run returns after a stop signal, the end of ctx, the command's exit, or a permanent rejection
 // by a host. The endpoint is deregistered and the command's processes are stopped by then.
@@ -96,8 +112,8 @@ func Run(ctx context.Context, c Config) (err error) {
 	s := &supervisor{Config: c}
 	if c.Command != nil {
 		// Otherwise a different application would be registered as this variant.
-		if c.Health.check(ctx, c.Endpoint.Address) == nil {
-			return fmt.Errorf("%s is already in use: its health check passes before the command has started", c.Endpoint.Address)
+		if c.Health.checkListening(ctx, c.appAddress()) == nil {
+			return fmt.Errorf("%s is already in use: its health check passes before the command has started", c.appAddress())
 		}
 		if inspect := c.Endpoint.Inspect; inspect != nil && *inspect {
 			if s.output, err = inspectOutput(c.Command, c.Log); err != nil {
@@ -112,6 +128,7 @@ func Run(ctx context.Context, c Config) (err error) {
 			}
 			return err
 		}
+		defer s.child.Close()
 		s.exited = s.child.Exited()
 		s.Log.Info("command started", "pid", c.Command.Process.Pid)
 	}
@@ -120,13 +137,18 @@ func Run(ctx context.Context, c Config) (err error) {
 		s.relocate(ctx, move)
 		crashed, err = s.monitor(ctx)
 	}
-	if crashed {
+	if exposure, ok := errors.AsType[*exposureError](err); ok {
+		s.refuse(ctx, exposure)
+	} else if crashed {
 		err = s.reportCrash(ctx)
 	} else if err == nil {
 		s.drain(context.WithoutCancel(ctx))
 	}
 	s.deregister(context.WithoutCancel(ctx), s.registration, s.starting)
 	if s.child == nil {
+		if err == nil {
+			s.linger()
+		}
 		return err
 	}
 	s.stopChild()
@@ -174,6 +196,9 @@ func (s *supervisor) monitor(ctx context.Context) (crashed bool, err error) {
 				return true, nil
 			}
 		case change := <-health:
+			if err := s.checkExposure(ctx); err != nil {
+				return false, err
+			}
 			if err := s.setHealth(context.WithoutCancel(ctx), change); err != nil {
 				return false, err
 			}
@@ -192,6 +217,11 @@ func (s *supervisor) monitor(ctx context.Context) (crashed bool, err error) {
 			// Once the application has served, no control-plane error stops it.
 			if err := s.registration.Problem(); !s.served && permanent(err) {
 				return false, err
+			}
+			if time.Since(s.exposureChecked) >= exposureInterval {
+				if err := s.checkExposure(ctx); err != nil {
+					return false, err
+				}
 			}
 			s.reportReady()
 			if lease != "" && s.Ready == nil { // from now on, the poll only logs new leases
@@ -324,6 +354,17 @@ func (s *supervisor) drain(ctx context.Context) {
 	<-done //nolint:errcheck // it was cancelled
 }
 
+func (s *supervisor) linger() {
+	if s.Linger == 0 {
+		return
+	}
+	s.Log.Info("keeping the ports of --call open while the application stops; signal again to skip", "timeout", s.Linger)
+	select {
+	case <-time.After(s.Linger):
+	case <-s.Stop:
+	}
+}
+
 func (s *supervisor) deregister(ctx context.Context, registrations ...*dona.Registration) {
 	ctx, cancel := context.WithTimeout(ctx, deregisterTimeout)
 	defer cancel()
@@ -360,7 +401,6 @@ func (s *supervisor) terminate() (abandon func()) {
 // stopChild waits for the whole process group, because a wrapper script can exit
 // while the server that it started is still shutting down.
 func (s *supervisor) stopChild() {
-	defer s.child.Close()
 	if s.child.Gone() {
 		return
 	}

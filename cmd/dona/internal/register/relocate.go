@@ -11,7 +11,7 @@ import (
 
 const addressInterval = time.Second
 
-// relocation ends monitor because the application has a new address.
+// relocation ends monitor because the application has a new address, or a new exposed one.
 type relocation struct {
 	endpoint dona.OwnEndpoint
 	health   Health
@@ -31,7 +31,9 @@ func (s *supervisor) watchAddress(ctx context.Context, changes chan<- *relocatio
 
 // relocate deregisters the old address. The next passing health check registers the new one.
 func (s *supervisor) relocate(ctx context.Context, to *relocation) {
-	s.Log.Info("this machine's address has changed", "from", s.Endpoint.Address, "to", to.endpoint.Address)
+	if to.endpoint.Address != s.Endpoint.Address {
+		s.Log.Info("this machine's address has changed", "from", s.Endpoint.Address, "to", to.endpoint.Address)
+	}
 	s.deregister(ctx, s.registration, s.starting)
 	s.Endpoint, s.Health, s.registration, s.starting = to.endpoint, to.health, nil, nil
 }

@@ -127,9 +127,7 @@ func runProxy(ctx context.Context, a *cliapp.App, f *proxyFlags) error {
 	if w.Identity != nil {
 		server.Register(svidmetric.Expiry(w.Identity))
 	}
-	if a.Getenv("GOGC") == "" && a.Getenv("GOMEMLIMIT") == "" {
-		server.TuneGC(ctx)
-	}
+	proxy.TuneGC(ctx, config.BufferBytes)
 	if l.predecessor != nil {
 		startup, cancel := context.WithTimeout(ctx, a.Timeout)
 		defer cancel()

@@ -1,6 +1,7 @@
 package registercmd
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"io"
@@ -8,6 +9,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
@@ -21,12 +23,83 @@ const (
 	portCount = 4000
 )
 
+// placement is where an instance of dona run listens.
+type placement struct {
+	appPort          string
+	pickedAppPort    int  // 0 if the user has chosen it
+	derived, guessed bool // of the registered IP address, as by ownIP
+	locks            []io.Closer
+}
+
+// chooseAddresses completes --address and --app-address. Release the result when the command has exited.
+func (o *options) chooseAddresses(ctx context.Context, target string) (p placement, err error) {
+	e := &o.Endpoint
+	host, port, err := net.SplitHostPort(e.Address)
+	if err != nil {
+		host = strings.Trim(e.Address, "[]")
+	}
+	if host == "" {
+		p.derived = true
+		if host, p.guessed, err = ownIP(ctx, target); err != nil {
+			return p, err
+		}
+	}
+	key := target + " " + e.Service + " " + e.Variant
+	switch {
+	case port != "":
+	case e.TCP:
+		port, err = p.reserveOnly(key + e.ID)
+	default:
+		port, err = p.reserve(key, portCount/2)
+	}
+	if port == "" {
+		return p, err
+	}
+	e.Address, p.appPort = net.JoinHostPort(host, port), port
+	if o.AppAddress != "" {
+		_, p.appPort, _ = net.SplitHostPort(o.AppAddress) // complete reports an error
+		p.pickedAppPort = 0
+	} else if e.MTLS {
+		if p.appPort, err = p.reserve(key+" application", portCount/2); err != nil {
+			p.release()
+			return p, err
+		}
+		o.AppAddress = net.JoinHostPort("127.0.0.1", p.appPort)
+	}
+	return p, nil
+}
+
+func (p *placement) reserve(key string, attempts int) (port string, err error) {
+	picked, lock, err := reservePort(key, attempts)
+	if err != nil {
+		return "", err
+	}
+	p.locks, p.pickedAppPort = append(p.locks, lock), picked
+	return strconv.Itoa(picked), nil
+}
+
+// reserveOnly takes the key's first port or none. The address identifies a database, so two of them
+// must not exchange their ports when they restart in another order.
+func (p *placement) reserveOnly(key string) (port string, err error) {
+	if port, err = p.reserve(key, 1); err != nil {
+		return "", cliapp.Failf("REGISTER", "the usual port of this TCP service and variant is in use, probably by another instance; "+
+			"give this one its own --id, --variant or --address :PORT, and keep that across restarts")
+	}
+	return port, nil
+}
+
+func (p *placement) release() {
+	for _, lock := range p.locks {
+		_ = lock.Close()
+	}
+}
+
 // reservePort picks a free TCP port that no other dona run picks until the lock is closed. The
 // command has to bind the port itself, perhaps much later, so the lock is the next UDP port.
 // The same key tries the ports in the same order, so that a restarted instance is where its
 // callers expect it, even while no host can tell them.
-func reservePort(key string) (port int, lock io.Closer, err error) {
-	for _, i := range rand.New(rand.NewChaCha8(sha256.Sum256([]byte(key)))).Perm(portCount / 2) {
+func reservePort(key string, attempts int) (port int, lock io.Closer, err error) {
+	for _, i := range rand.New(rand.NewChaCha8(sha256.Sum256([]byte(key)))).Perm(portCount / 2)[:attempts] {
 		port = firstPort + 2*i
 		if lock, err = net.ListenPacket("udp", "127.0.0.1:"+strconv.Itoa(port+1)); err != nil {
 			continue
@@ -93,7 +166,8 @@ func (o options) followAddress(target string, guessed bool) func(context.Context
 		}
 		next := o
 		next.Endpoint.Address = net.JoinHostPort(ip, port)
-		if ip != current && (!accepts(ctx, next.Endpoint.Address) || next.complete(o.Endpoint.Service) != nil) {
+		listens := func() bool { return accepts(ctx, cmp.Or(next.AppAddress, next.Endpoint.Address)) }
+		if ip != current && (!listens() || next.complete(o.Endpoint.Service) != nil) {
 			return
 		}
 		moved, current, guessed = ip != current, ip, false

@@ -1,6 +1,7 @@
 package registercmd
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"os"
@@ -67,7 +68,10 @@ func (o *options) chooseCommand(c *ownedContainer, own []string) ([]string, erro
 		o.warnings = container.Warnings(own)
 		return own, nil
 	}
-	address, err := net.ResolveTCPAddr("tcp", o.Endpoint.Address)
+	if len(o.sidecar.calls) > 0 {
+		return nil, cliapp.Usagef("--call cannot be used with a container of dona ship, whose loopback is not this machine's")
+	}
+	address, err := net.ResolveTCPAddr("tcp", cmp.Or(o.AppAddress, o.Endpoint.Address))
 	if err != nil {
 		return nil, cliapp.Configf("cannot publish the container's port: %v", err)
 	}

@@ -28,6 +28,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/register"
 	"github.com/dodona-project/dodona/internal/process/childproc"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/sdk/dona"
 )
 
 // Command returns dona register.
@@ -43,14 +44,17 @@ With a COMMAND, dona also runs the application and forwards SIGHUP to it. If it
 exits unexpectedly, dona reports a crash and exits with the same code.
 
 On SIGINT or SIGTERM, dona waits until clients have stopped using the endpoint
-and then stops the command. Each further signal skips the current wait.`,
-		Example: "  dona register web --variant v1 --address 127.0.0.1:8081 -- python3 -m http.server -b 127.0.0.1 8081",
-		Args:    serviceAndCommand,
+and then stops the command. Each further signal skips the current wait.
+
+With --mtls, dona accepts mTLS on --address, and forwards to --app-address.`,
+		Example: `  dona register web --variant v1 --address 127.0.0.1:8081 -- python3 -m http.server -b 127.0.0.1 8081
+  dona register db --variant v1 --tcp --mtls --address 10.0.0.5:15432 --app-address 127.0.0.1:5432`,
+		Args: serviceAndCommand,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.Endpoint.Variant == "" || o.Endpoint.Address == "" {
 				return cliapp.Usagef("--variant and --address are required; see dona register --help")
 			}
-			if err := cmp.Or(o.complete(args[0]), o.setCommand(args[1:])); err != nil {
+			if err := cmp.Or(o.sidecar.parse(len(args) > 1), o.complete(args[0]), o.setCommand(args[1:])); err != nil {
 				return err
 			}
 			ctx := cmd.Context()
@@ -66,6 +70,7 @@ and then stops the command. Each further signal skips the current wait.`,
 		},
 	}
 	o.addFlags(cmd.Flags(), "HOST:PORT that clients connect to")
+	o.addSidecarFlags(cmd.Flags(), "HOST:PORT on this machine on which the application listens (required with --mtls)")
 	return cmd
 }
 
@@ -86,6 +91,7 @@ func serviceAndCommand(cmd *cobra.Command, args []string) error {
 type options struct {
 	register.Config
 	enroll              workload.TokenFlags
+	sidecar             sidecarFlags
 	labels              []string
 	release, stopSignal string
 	doneFile            string   // only dona run
@@ -97,8 +103,8 @@ func (o *options) addFlags(f *pflag.FlagSet, addressUsage string) {
 	f.StringVar(&o.Endpoint.Variant, "variant", "", "variant (version) that the application serves")
 	f.StringVar(&o.Endpoint.Address, "address", "", addressUsage)
 	f.StringVar(&o.Endpoint.ID, "id", "", "endpoint ID, unique within the service (default: derived from the address)")
-	f.StringVar(&o.Endpoint.Region, "region", "", "region of the endpoint")
-	f.StringVar(&o.Endpoint.Zone, "zone", "", "zone of the endpoint")
+	f.StringVar(&o.Endpoint.Region, "region", "", "region of the endpoint, and of its calls")
+	f.StringVar(&o.Endpoint.Zone, "zone", "", "zone of the endpoint, and of its calls")
 	f.StringVar(&o.release, "release", "", "number or ID of the release that the application runs, for deployments")
 	f.StringArrayVar(&o.labels, "label", nil, "label for strategy plugins, as `KEY=VALUE`; repeatable up to 32 times")
 	f.Uint32Var(&o.Endpoint.Capacity, "capacity", 0, "concurrent requests that the application can serve (default: unknown)")
@@ -125,8 +131,11 @@ func (o *options) complete(service string) error {
 	if e.ID == "" {
 		e.ID = defaultEndpointID(e.Address)
 	}
+	if err := o.checkAppAddress(); err != nil {
+		return err
+	}
 	if strings.HasPrefix(o.Health.URL, "/") {
-		o.Health.URL = "http://" + e.Address + o.Health.URL
+		o.Health.URL = "http://" + cmp.Or(o.AppAddress, e.Address) + o.Health.URL
 	}
 	for _, flag := range []struct {
 		name string
@@ -243,12 +252,24 @@ func (o *options) dial(ctx context.Context, a *cliapp.App) (*workload.Workload, 
 		o.Command.Stdout, o.Command.Stderr = a.Stdout, a.Stderr
 	}
 	service := o.Endpoint.Service
-	w, err := workload.Dial(ctx, a, workload.Options{Caller: service, Region: o.Endpoint.Region, Enroll: o.enroll})
-	if err == nil && w.Identity != nil && w.Service != service {
-		w.Close()
-		return nil, cliapp.Configf("identity %s cannot register endpoints of %s; use one issued with a token from \"dona svid token create --service %[2]s\"", w.Identity.ID(), service)
+	options := workload.Options{Caller: service, Region: o.Endpoint.Region, Enroll: o.enroll}
+	if o.hasSidecar() {
+		options.Cache = dona.WithCacheDir("") // the default, so that the application can restart without a host
 	}
-	return w, err
+	zone := dona.WithZone(cmp.Or(o.Endpoint.Zone, a.Getenv("DONA_ZONE")))
+	w, err := workload.Dial(ctx, a, options, zone, dona.WithStreamGrace(streamGrace))
+	switch {
+	case err != nil:
+		return nil, err
+	case w.Identity != nil && w.Service != service:
+		err = cliapp.Configf("identity %s cannot register endpoints of %s; use one issued with a token from \"dona svid token create --service %[2]s\"", w.Identity.ID(), service)
+	case w.Identity == nil && o.Endpoint.MTLS:
+		err = cliapp.Usagef("--mtls requires the service's identity; set --identity or DONA_IDENTITY")
+	default:
+		return w, nil
+	}
+	w.Close()
+	return nil, err
 }
 
 // supervise runs package register. exitCode maps the command's exit code to dona's.
@@ -275,6 +296,13 @@ func (o *options) supervise(ctx context.Context, w *workload.Workload, exitCode 
 	}
 
 	c.Client, c.Log, c.Stop = w.Client, w.Log, stop
+	if o.hasSidecar() {
+		closePorts, err := o.openSidecar(ctx, w, &c)
+		if err != nil {
+			return cliapp.Failf("REGISTER", "%v", err)
+		}
+		defer closePorts()
+	}
 	var exit *register.ExitError
 	switch err := register.Run(ctx, c); {
 	case err == nil:

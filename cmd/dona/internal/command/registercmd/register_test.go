@@ -13,7 +13,7 @@ import (
 func TestReservedPortsAreDistinctBeforeTheyAreBound(t *testing.T) {
 	seen := map[int]bool{}
 	for range 200 {
-		port, lock, err := reservePort("web v1")
+		port, lock, err := reservePort("web v1", portCount/2)
 		if err != nil || seen[port] {
 			t.Fatalf("port %d is a duplicate or unavailable: %v", port, err)
 		}

@@ -1,13 +1,12 @@
 package registercmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -44,9 +43,13 @@ rolled out against the one that serves. When the variant is no longer required,
 dona drains the endpoint and stops the command. It exits 0 if the variant was
 retired, and 6 if it was rolled back. It does not restart the command.
 
+With --mtls, dona accepts mTLS for the command, which must listen on 127.0.0.1.
+With --call, the command reaches another service through a local port.
+
 $DONA_RUN_FLAGS has the flags that apply unless the command line sets them.`,
 		Example: `  dona run web --variant v2 --health / --rehearse -- python3 -m http.server -b 127.0.0.1 {port} &
-  dona rollout watch web --variant v2`,
+  dona rollout watch web --variant v2
+  dona run pay --variant v1 --mtls --call ledger --call tcp:db -- node pay.js`,
 		Args: serviceAndCommand,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := o.applyDefaults(cmd.Flags(), a.Getenv(envflags.Run)); err != nil {
@@ -55,7 +58,10 @@ $DONA_RUN_FLAGS has the flags that apply unless the command line sets them.`,
 			if o.Endpoint.Variant == "" || len(args) < 2 {
 				return cliapp.Usagef("--variant and a command are required; see dona run --help")
 			}
-			if err := o.checkRehearsal(); err != nil {
+			if o.Endpoint.TCP && o.Endpoint.Rehearse {
+				return cliapp.Usagef("--rehearse cannot be combined with --tcp, because a TCP service has no rollouts")
+			}
+			if err := cmp.Or(o.checkRehearsal(), o.sidecar.parse(true)); err != nil {
 				return err
 			}
 			target, err := a.HostAddress()
@@ -66,34 +72,23 @@ $DONA_RUN_FLAGS has the flags that apply unless the command line sets them.`,
 			if err != nil { // not the version's fault, so no crash is reported
 				return cliapp.Failf("REGISTER", "cannot prepare the container: %v", err)
 			}
-			host, port, err := net.SplitHostPort(o.Endpoint.Address)
+			o.Endpoint.Service = args[0]
+			place, err := o.chooseAddresses(cmd.Context(), target)
 			if err != nil {
-				host = strings.Trim(o.Endpoint.Address, "[]")
+				return err
 			}
-			derived, guessed := host == "", false
-			if derived {
-				if host, guessed, err = ownIP(cmd.Context(), target); err != nil {
-					return err
-				}
+			defer place.release()
+			if checkListener && !slices.Contains(containerTools, filepath.Base(args[1])) {
+				o.OwnPort = place.pickedAppPort
 			}
-			if port == "" {
-				picked, lock, err := reservePort(target + " " + args[0] + " " + o.Endpoint.Variant)
-				if err != nil {
-					return err
-				}
-				defer lock.Close()
-				port = strconv.Itoa(picked)
-				if checkListener && !slices.Contains(containerTools, filepath.Base(args[1])) {
-					o.OwnPort = picked
-				}
-			}
-			expand := strings.NewReplacer("{port}", port).Replace
+			expand := strings.NewReplacer("{port}", place.appPort).Replace
 			for i := range args {
 				args[i] = expand(args[i])
 			}
-			o.Endpoint.Address, o.Endpoint.AutoRollout, o.Health.URL = net.JoinHostPort(host, port), true, expand(o.Health.URL)
-			if o.Endpoint.Service = args[0]; derived {
-				o.Relocate = o.followAddress(target, guessed)
+			o.Health.URL = expand(o.Health.URL)
+			o.Endpoint.AutoRollout, o.RefuseExposure = !o.Endpoint.TCP, !o.Endpoint.TCP
+			if place.derived {
+				o.Relocate = o.followAddress(target, place.guessed)
 			}
 			if err := o.complete(args[0]); err != nil {
 				return err
@@ -106,12 +101,13 @@ $DONA_RUN_FLAGS has the flags that apply unless the command line sets them.`,
 				o.reportMissingCommand(cmd.Context(), a, err)
 				return err
 			}
-			o.Command.Env, o.CrashTimeout = append(os.Environ(), "PORT="+port), crashTimeout
+			o.Command.Env, o.CrashTimeout = append(os.Environ(), "PORT="+place.appPort), crashTimeout
 			o.Ready = sdnotify.Ready
 			return o.run(cmd.Context(), a)
 		},
 	}
 	o.addFlags(cmd.Flags(), "HOST, HOST:PORT or :PORT that clients connect to (default: the address that reaches the hosts, and a free port)")
+	o.addSidecarFlags(cmd.Flags(), "with --mtls, the HOST:PORT on which the command listens (default: a free port on 127.0.0.1)")
 	cmd.Flags().BoolVar(&checkListener, "check-listener", true, "if dona chose the port, register it only if the command's own processes listen on it")
 	o.addRehearsalFlags(cmd.Flags())
 	cliapp.OptionalBool(cmd.Flags(), &o.Endpoint.Inspect, "inspect", "count the uncaught errors in the command's output, and set inspect for the service, so that Dodona also compares the JSON fields of responses")
@@ -159,9 +155,11 @@ func (o *options) run(ctx context.Context, a *cliapp.App) error {
 			w.Log.Warn("cannot create --done-file", "error", err)
 		}
 	}
-	defer background(ctx, func(ctx context.Context) {
-		followVariant(ctx, a, w, o.Endpoint, progress(w.Log, o.Endpoint.Rehearse, done))
-	})()
+	if !o.Endpoint.TCP { // only an operator stops a database
+		defer background(ctx, func(ctx context.Context) {
+			followVariant(ctx, a, w, o.Endpoint, progress(w.Log, o.Endpoint.Rehearse, done))
+		})()
+	}
 
 	err = o.supervise(running, w, func(code int) int {
 		if code == cliapp.ExitOK || code == cliapp.ExitRolledBack { // a service manager would not restart

@@ -1,0 +1,134 @@
+package registercmd
+
+import (
+	"context"
+	"net"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp/workload"
+	"github.com/dodona-project/dodona/cmd/dona/internal/proxy"
+	"github.com/dodona-project/dodona/cmd/dona/internal/register"
+	"github.com/dodona-project/dodona/cmd/dona/internal/sidecar"
+	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/sdk/dona"
+)
+
+const (
+	maxCalls = 100
+
+	// streamGrace is how long a stream stays open after its variant is withdrawn, as in dona proxy.
+	streamGrace = 30 * time.Second
+
+	// flushTimeout is for the last data of a command that has exited.
+	flushTimeout = 2 * time.Second
+)
+
+// sidecarFlags are the flags for mTLS and calls by name that are not settings of the endpoint.
+type sidecarFlags struct {
+	texts []string
+	calls []sidecar.Call
+}
+
+func (o *options) addSidecarFlags(f *pflag.FlagSet, appAddressUsage string) {
+	f.BoolVar(&o.Endpoint.MTLS, "mtls", false, "accept mTLS on --address, and forward the callers that the sharing list admits to the application")
+	f.BoolVar(&o.Endpoint.TCP, "tcp", false, "the application serves TCP, as a database does; only one of the service's endpoints gets connections")
+	f.StringVar(&o.AppAddress, "app-address", "", appAddressUsage)
+	f.StringArrayVar(&o.sidecar.texts, "call", nil, "give the application a local port for `[tcp:]NAME[=ADDR]`, in $NAME_URL and $NAME_ADDR; ADDR is a fixed [HOST:]PORT or a socket's path; repeatable")
+}
+
+// parse validates --call. Without a command, there is no environment in which to pass an address.
+func (s *sidecarFlags) parse(hasCommand bool) error {
+	if len(s.texts) > maxCalls {
+		return cliapp.Usagef("--call is given %d times; the limit is %d", len(s.texts), maxCalls)
+	}
+	for _, text := range s.texts {
+		call, err := sidecar.ParseCall(text)
+		switch {
+		case err != nil:
+			return cliapp.Usagef("--call %v", err)
+		case slices.ContainsFunc(s.calls, func(c sidecar.Call) bool { return c.Service == call.Service }):
+			return cliapp.Usagef("--call names %s twice", call.Service)
+		case call.Address == "" && !hasCommand:
+			return cliapp.Usagef("without a command, --call requires a port, such as --call %s=8001", text)
+		}
+		s.calls = append(s.calls, call)
+	}
+	return nil
+}
+
+// checkAppAddress requires an address of this machine. The last hop has no mTLS, and the application
+// must be where the endpoint's region says.
+func (o *options) checkAppAddress() error {
+	host, _, _ := net.SplitHostPort(o.AppAddress)
+	switch {
+	case !o.Endpoint.MTLS && o.AppAddress != "":
+		return cliapp.Usagef("--app-address requires --mtls")
+	case !o.Endpoint.MTLS:
+		return nil
+	case o.AppAddress == "":
+		return cliapp.Usagef("--mtls requires --app-address, the HOST:PORT on which the application listens")
+	case limits.Address(o.AppAddress) != nil:
+		return cliapp.Usagef("--app-address must be HOST:PORT, such as 127.0.0.1:8080, got %s", limits.Quote(o.AppAddress))
+	case !sidecar.IsLocal(host):
+		return cliapp.Usagef("--app-address must be on this machine, because connections to it are not encrypted; got %s", limits.Quote(o.AppAddress))
+	case o.AppAddress == o.Endpoint.Address:
+		return cliapp.Usagef("--app-address must differ from --address, on which dona accepts mTLS")
+	}
+	return nil
+}
+
+func (o *options) hasSidecar() bool { return o.Endpoint.MTLS || len(o.sidecar.calls) > 0 }
+
+// openSidecar opens the application's ports, and adapts c to them. The returned function closes them.
+func (o *options) openSidecar(ctx context.Context, w *workload.Workload, c *register.Config) (closeAll func(), _ error) {
+	config := sidecar.Config{
+		Client: w.Client, Calls: o.sidecar.calls, MTLS: o.Endpoint.MTLS, TCP: o.Endpoint.TCP, AppAddress: o.AppAddress,
+		ShutdownTimeout: flushTimeout, Log: w.Log,
+	}
+	if health, err := url.Parse(o.Health.URL); err == nil && health.Host == o.AppAddress {
+		config.HealthTarget = health.RequestURI()
+	}
+	ports, err := sidecar.Open(config)
+	if err != nil {
+		return nil, err
+	}
+	if config.MTLS {
+		if err := ports.Listen(o.Endpoint.Address); err != nil {
+			ports.Close()
+			return nil, err
+		}
+		c.Relocate = listenAfter(o.Relocate, ports)
+	}
+	if c.Command != nil {
+		c.Command.Env = append(c.Command.Environ(), ports.Variables()...)
+	} else if len(config.Calls) > 0 {
+		c.Linger = o.StopTimeout
+	}
+	proxy.TuneGC(context.WithoutCancel(ctx), 0)
+	return ports.Close, nil
+}
+
+type relocateFunc = func(context.Context) (dona.OwnEndpoint, register.Health, bool)
+
+// listenAfter moves the mTLS port to each new address. If that fails, it tries again at the next poll.
+func listenAfter(relocate relocateFunc, ports *sidecar.Sidecar) relocateFunc {
+	if relocate == nil {
+		return nil
+	}
+	var endpoint dona.OwnEndpoint
+	var health register.Health
+	var pending bool
+	return func(ctx context.Context) (dona.OwnEndpoint, register.Health, bool) {
+		if e, h, moved := relocate(ctx); moved {
+			endpoint, health, pending = e, h, true
+		}
+		moved := pending && ports.Listen(endpoint.Address) == nil
+		pending = pending && !moved
+		return endpoint, health, moved
+	}
+}

@@ -1,0 +1,163 @@
+// Package sidecar runs the ports that dona run and dona register open beside an application: one
+// that accepts mTLS for it, and a local one for each service that it calls. Package proxy serves
+// HTTP on them, and package tunnel serves TCP.
+package sidecar
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/proxy"
+	"github.com/dodona-project/dodona/cmd/dona/internal/tunnel"
+	"github.com/dodona-project/dodona/internal/client"
+	"github.com/dodona-project/dodona/internal/client/mtls"
+	"github.com/dodona-project/dodona/sdk/dona"
+)
+
+// Config describes the ports of one application.
+type Config struct {
+	Client *dona.Client
+	Calls  []Call
+
+	MTLS         bool
+	TCP          bool   // the application serves TCP
+	AppAddress   string // where it listens
+	HealthTarget string // the path and query of its health check; may be empty
+
+	ShutdownTimeout time.Duration // for what is in flight at Close, in each direction
+	Log             *slog.Logger
+}
+
+// A Sidecar is the open ports. Its methods must not be called concurrently.
+type Sidecar struct {
+	config    Config
+	http      proxy.PortConfig
+	tcp       tunnel.Config
+	inbound   ports
+	calls     ports
+	variables []string
+}
+
+// Open listens on the local ports. [Sidecar.Listen] adds the mTLS port.
+func Open(c Config) (*Sidecar, error) {
+	s := &Sidecar{
+		config: c,
+		http:   proxy.PortConfig{Client: c.Client, ShutdownTimeout: c.ShutdownTimeout, Log: c.Log},
+		tcp:    tunnel.Config{ShutdownTimeout: c.ShutdownTimeout, Log: c.Log},
+	}
+	if c.MTLS && len(c.Calls) > 0 {
+		s.http.Units = new(proxy.Units)
+	}
+	for _, call := range c.Calls {
+		if err := s.openCall(call); err != nil {
+			s.Close()
+			return nil, fmt.Errorf("--call %s: %w", call.Service, err)
+		}
+	}
+	return s, nil
+}
+
+func (s *Sidecar) client() *client.Client { return (*client.Client)(s.config.Client) }
+
+func (s *Sidecar) openCall(call Call) error {
+	var serve serveFunc
+	if call.TCP {
+		serve = tunnel.NewCaller(s.tcp, s.client().Service(call.Service)).Serve
+	} else {
+		server, err := proxy.NewCallPort(s.http, call.Service)
+		if err != nil {
+			return err
+		}
+		serve = s.serveHTTP(server)
+	}
+	l, err := call.listen()
+	if err != nil {
+		return err
+	}
+	s.config.Log.Info("listening for the application's calls", "service", call.Service, "address", l.Addr().String())
+	s.variables = append(s.variables, call.variables(l.Addr())...)
+	s.calls.start(l, serve)
+	return nil
+}
+
+// Listen accepts mTLS at a registered address, in place of any earlier one.
+func (s *Sidecar) Listen(address string) error {
+	c := s.config
+	admission, err := s.client().NewServer(mtls.ServerConfig{UnitFrom: []string{"*"}})
+	if err != nil {
+		return err
+	}
+	l, err := net.Listen("tcp", listenAddress(address))
+	if err != nil {
+		return fmt.Errorf("cannot accept mTLS: %w", err)
+	}
+	s.inbound.stop()
+	if c.TCP {
+		s.inbound.start(l, tunnel.NewServer(s.tcp, admission.Gate, c.AppAddress).Serve)
+		return nil
+	}
+	admission.FollowsService = true
+	inbound := proxy.InboundConfig{Server: admission, Address: c.AppAddress, HealthTarget: c.HealthTarget}
+	s.inbound.start(l, s.serveHTTP(proxy.NewInboundPort(s.http, inbound)))
+	return nil
+}
+
+// listenAddress returns all of this machine's addresses unless the registered one is among them. It
+// may be that of a NAT, or a name that callers resolve differently.
+func listenAddress(registered string) string {
+	host, port, _ := net.SplitHostPort(registered) // it has been validated
+	if IsLocal(host) {
+		return registered
+	}
+	return ":" + port
+}
+
+// IsLocal reports whether host is localhost or an IP address of this machine.
+func IsLocal(host string) bool {
+	ip, err := netip.ParseAddr(host)
+	return host == "localhost" || err == nil && client.IsOwnAddress(ip)
+}
+
+func (s *Sidecar) serveHTTP(server *proxy.Server) serveFunc {
+	return func(ctx context.Context, l net.Listener) {
+		if err := server.Serve(ctx, l, nil, nil); err != nil {
+			s.config.Log.Error("a port has stopped", "address", l.Addr().String(), "error", err)
+		}
+	}
+}
+
+// Variables returns the addresses of the local ports, as NAME=VALUE.
+func (s *Sidecar) Variables() []string { return s.variables }
+
+// Close closes the mTLS port first, because a request in flight may still make calls.
+func (s *Sidecar) Close() {
+	s.inbound.stop()
+	s.calls.stop()
+}
+
+type serveFunc func(context.Context, net.Listener)
+
+// ports are servers that stop together. The zero value has none.
+type ports struct {
+	cancels []context.CancelFunc
+	serving sync.WaitGroup
+}
+
+func (p *ports) start(l net.Listener, serve serveFunc) {
+	ctx, cancel := context.WithCancel(context.Background())
+	p.cancels = append(p.cancels, cancel)
+	p.serving.Go(func() { serve(ctx, l) })
+}
+
+func (p *ports) stop() {
+	for _, cancel := range p.cancels {
+		cancel()
+	}
+	p.serving.Wait()
+	p.cancels = nil
+}

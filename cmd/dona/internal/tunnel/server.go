@@ -1,0 +1,88 @@
+package tunnel
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net"
+
+	"github.com/dodona-project/dodona/internal/client/mtls"
+)
+
+// A Server connects the callers that its gate admits to an application. It never accepts plaintext.
+type Server struct {
+	acceptor
+	admission *mtls.Server
+	tls       *tls.Config
+	address   string
+}
+
+// NewServer returns the server of the application at an address.
+func NewServer(c Config, gate *mtls.Gate, address string) *Server {
+	config := gate.Secure(&tls.Config{NextProtos: []string{protocolName}, ClientAuth: tls.RequireAnyClientCert})
+	return &Server{acceptor: newAcceptor(c), admission: &mtls.Server{Gate: gate}, tls: config, address: address}
+}
+
+// Serve returns when ctx has ended, and the connections after it.
+func (s *Server) Serve(ctx context.Context, l net.Listener) {
+	s.serve(ctx, l, func(running context.Context, raw net.Conn) { s.serveTunnel(ctx, running, raw) })
+}
+
+// cancelingConn ends a context when it is closed, which is how a gate excludes a caller.
+type cancelingConn struct {
+	net.Conn
+	cancel context.CancelFunc
+}
+
+func (c cancelingConn) Close() error {
+	c.cancel()
+	return c.Conn.Close()
+}
+
+// serveTunnel closes an idle tunnel when accepting ends, and a busy one when running does.
+func (s *Server) serveTunnel(accepting, running context.Context, raw net.Conn) {
+	ctx, cancel := context.WithCancel(running)
+	defer cancel()
+	conn, err := s.admission.Gate.Handshake(accepting, cancelingConn{raw, cancel}, s.tls)
+	if err != nil {
+		_ = raw.Close()
+		return
+	}
+	origin := mtls.OriginOf(conn)
+	t := tunnel{secure: conn, socket: origin.Conn}
+	defer t.close()
+	secure, isTLS := conn.(*tls.Conn)
+	if !isTLS || secure.ConnectionState().NegotiatedProtocol != protocolName {
+		s.warn("rejected a connection that does not come from dona run --call tcp:"+s.admission.Gate.Service, "address", origin.Address)
+		return
+	}
+	for {
+		next := &stream{tunnel: t}
+		stop := context.AfterFunc(accepting, t.close)
+		err := next.expect(frameOpen, serverIdle)
+		if !stop() || err != nil || !s.serveStream(ctx, next, origin) {
+			return
+		}
+	}
+}
+
+// serveStream reports whether the tunnel can carry another connection.
+func (s *Server) serveStream(ctx context.Context, caller *stream, origin mtls.Origin) bool {
+	if _, err := s.admission.Admit(mtls.Call{Origin: origin}); err != nil {
+		_ = caller.send(frameRefuse, err.Error()) // the tunnel is closed in any case
+		return false
+	}
+	conn, err := dial(ctx, s.address)
+	if err != nil {
+		s.warn("cannot connect to the application", "error", err)
+		_ = caller.send(frameRefuse, fmt.Sprint("the endpoint cannot connect to its application: ", err))
+		return false
+	}
+	defer func() { _ = conn.Close() }()
+	application := plain{conn}
+	defer context.AfterFunc(ctx, func() {
+		application.reset()
+		caller.reset()
+	})()
+	return caller.send(frameAccept, "") == nil && relay(application, caller)
+}
