@@ -55,10 +55,16 @@ func (s *sharingServer) WatchCallers(req *donav1.WatchCallersRequest, stream don
 	if err != nil {
 		return err
 	}
+	port, portStale, err := s.c.ports.read(ctx, s.c.Store, req.Service, s.c.Plane.PortRules)
+	if err != nil {
+		return err
+	}
+	stale = stale || portStale
 	var sent *donav1.CallerList
 	for {
 		revoked := s.revoked.Load()
 		list := &donav1.CallerList{Service: req.Service, Consumers: consumersOf(shared), Revoked: revoked.identities, Stale: stale}
+		list.Plaintext, list.HealthRequests = port.Plaintext, port.HealthRequests
 		if !proto.Equal(sent, list) {
 			if err := stream.Send(list); err != nil {
 				return err
@@ -77,6 +83,9 @@ func (s *sharingServer) WatchCallers(req *donav1.WatchCallersRequest, stream don
 		case <-server.reread:
 			if current, known := s.c.sharings.get(req.Service); known {
 				shared = current
+			}
+			if current, known := s.c.ports.get(req.Service); known {
+				port = current
 			}
 		}
 	}

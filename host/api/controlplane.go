@@ -74,7 +74,8 @@ type ControlPlane struct {
 	ConfiguredServer func(provider, url string) bool
 
 	watches  watches
-	sharings sharings
+	sharings lastRead[*donav1.SharedService]
+	ports    lastRead[service.PortRules]
 	ingress  ingressFeed
 	xds      xds.Server
 }

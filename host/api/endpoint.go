@@ -74,7 +74,7 @@ func (s *ControlPlane) serveEndpoint(stream donav1.ControlPlane_RegisterEndpoint
 		"dona-lease-id", lease.LeaseID(),
 		"dona-heartbeat-ms", strconv.FormatInt(s.Sessions.Heartbeat().Milliseconds(), 10),
 	)
-	if reason := s.exclusion(stream.Context(), first); reason != "" {
+	if reason := cmp.Or(s.exclusion(stream.Context(), first), s.connectionWarning(stream.Context(), first)); reason != "" {
 		header.Set("dona-warning", reason)
 	}
 	if err := stream.SendHeader(header); err != nil {
@@ -157,6 +157,8 @@ func checkEndpoint(b *donav1.EndpointHeartbeat) error {
 		{"region", limits.OptionalName(b.Region)},
 		{"zone", limits.OptionalName(b.Zone)},
 		{"release_id", checkRelease(b)},
+		{"allows_plaintext", checkAllowsPlaintext(b)},
+		{"exposed_address", checkExposedAddress(b)},
 		{"rehearse_url", safepath.CheckSite(b.RehearseUrl)},
 		{"explore", explore.CheckMode(b.Explore)},
 		{"explore_pages", explore.CheckPages(b.ExplorePages)},
@@ -174,7 +176,7 @@ func checkEndpoint(b *donav1.EndpointHeartbeat) error {
 			return err
 		}
 	}
-	return checkReport(b)
+	return cmp.Or(checkReport(b), checkPlaintextCallers(b.Mtls, b.PlaintextCallers))
 }
 
 func checkRelease(b *donav1.EndpointHeartbeat) error {
@@ -204,11 +206,12 @@ func checkBeat(first, b *donav1.EndpointHeartbeat) error {
 		{"region", first.Region, b.Region},
 		{"zone", first.Zone, b.Zone},
 		{"release_id", first.ReleaseId, b.ReleaseId},
+		{"exposed_address", first.ExposedAddress, b.ExposedAddress},
 	} {
 		if c.now != "" && c.now != c.fixed {
 			return refusal.Field(c.field, "is %s but was %s: it cannot change after the first message; register again",
 				limits.Brief(c.now), limits.Brief(c.fixed))
 		}
 	}
-	return checkReport(b)
+	return cmp.Or(checkReport(b), checkSameProtocol(first, b), checkPlaintextCallers(first.Mtls, b.PlaintextCallers))
 }

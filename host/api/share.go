@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -14,9 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/service"
-	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/protocol"
-	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
 // SetSharedService says who may watch a service, or that everyone may again.
@@ -48,7 +45,7 @@ type watch struct {
 	caller, region string
 	end            context.CancelCauseFunc
 
-	// Of a server. It has a token if sharings may have a newer rule.
+	// Of a server. It has a token if the host may have read a newer rule.
 	reread chan struct{}
 }
 
@@ -96,62 +93,6 @@ func (w *watches) list() map[string][]*watch {
 	return all
 }
 
-// sharings are who may watch which service, as it was read last. They are for when
-// the store cannot be read: a host that has a snapshot goes on giving it to whom it
-// would have given it then. The zero value is ready.
-type sharings struct {
-	mu    sync.Mutex
-	by    map[string]*donav1.SharedService
-	since uint64            // revision of the newest read of all
-	noted map[string]uint64 // revisions of the entries noted since the latest read of all began
-}
-
-// note keeps what was read at a revision, unless a newer read of all has been made.
-func (k *sharings) note(name string, shared *donav1.SharedService, revision uint64) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if _, have := k.by[name]; revision < max(k.since, k.noted[name]) || !have && len(k.by) >= limits.Services {
-		return
-	}
-	if k.noted == nil {
-		k.noted = map[string]uint64{}
-	}
-	k.noted[name] = revision
-	if k.by == nil {
-		k.by = map[string]*donav1.SharedService{}
-	}
-	k.by[name] = shared
-}
-
-// begin is called before a read of all.
-func (k *sharings) begin() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	clear(k.noted)
-}
-
-// replace stores the result of a read of all. It keeps the entries that were noted
-// meanwhile and are at least as new, and drops the others, which may have changed.
-func (k *sharings) replace(all map[string]*donav1.SharedService, revision uint64) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for name, noted := range k.noted {
-		if noted >= revision {
-			all[name] = k.by[name]
-		} else {
-			delete(k.noted, name)
-		}
-	}
-	k.by, k.since = all, revision
-}
-
-func (k *sharings) get(name string) (shared *donav1.SharedService, known bool) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	shared, known = k.by[name]
-	return shared, known
-}
-
 // admitWatch lets a caller in that may watch the service. The context that it
 // returns ends when the caller loses that right; leave has to be called. A workload
 // watches on behalf of its own service; of anyone else, the request says on whose.
@@ -182,21 +123,7 @@ func (s *ControlPlane) admitWatch(ctx context.Context, req *donav1.WatchConfigRe
 // readSharing returns a service's rule, or nil if it has none. While the store is unavailable,
 // it returns the rule that was read last, as stale.
 func (s *ControlPlane) readSharing(ctx context.Context, name string) (shared *donav1.SharedService, stale bool, err error) {
-	var revision uint64
-	err = s.Store.View(ctx, func(tx store.ReadTx) (err error) {
-		revision = tx.Revision()
-		shared, err = s.Plane.Shared(tx, name)
-		return err
-	})
-	if err == nil {
-		s.sharings.note(name, shared, revision)
-		return shared, false, nil
-	}
-	storeIsDown := errors.Is(err, store.ErrUnavailable) || errors.Is(err, store.ErrForeign)
-	if last, known := s.sharings.get(name); known && storeIsDown {
-		return last, true, nil
-	}
-	return nil, false, err
+	return s.sharings.read(ctx, s.Store, name, s.Plane.Shared)
 }
 
 // shutOut is why a watch ended: for want of the right, or err.
@@ -214,9 +141,10 @@ func (s *ControlPlane) EndShutOut(ctx context.Context) error {
 	for {
 		// A watch that opens after this list may be admitted by a newer rule than the one read below.
 		watching := s.watches.list()
-		rules := s.sharing(ctx)
+		rules := s.sharings.readAll(ctx, s.Store, func() []string { return s.watches.services(false) }, s.Plane.FetchShared, s.Plane.Shared)
+		ports := s.ports.readAll(ctx, s.Store, func() []string { return s.watches.services(true) }, s.Plane.FetchPortRules, s.Plane.PortRules)
 		var retry <-chan time.Time
-		if rules == nil {
+		if rules == nil || ports == nil {
 			retry = time.After(sharingRetry)
 		}
 		for name, shared := range rules {
@@ -236,29 +164,13 @@ func (s *ControlPlane) EndShutOut(ctx context.Context) error {
 	}
 }
 
-// sharing reads the rules of the watched services, omitting unreadable ones. It returns nil
-// if the store fails.
-func (s *ControlPlane) sharing(ctx context.Context) map[string]*donav1.SharedService {
-	all := map[string]*donav1.SharedService{}
-	var revision uint64
-	s.sharings.begin()
-	if err := s.Store.View(ctx, func(tx store.ReadTx) error {
-		clear(all)
-		revision = tx.Revision()
-		// A watch that is not in this list reads its rule at this revision or a later one.
-		services := slices.Collect(maps.Keys(s.watches.list()))
-		if err := s.Plane.FetchShared(tx, services); err != nil {
-			return err
+// services lists the watched services or, with servers, those that a server watches.
+func (w *watches) services(servers bool) (names []string) {
+	isServer := func(a *watch) bool { return a.reread != nil }
+	for name, open := range w.list() {
+		if !servers || slices.ContainsFunc(open, isServer) {
+			names = append(names, name)
 		}
-		for _, name := range services {
-			if shared, err := s.Plane.Shared(tx, name); err == nil { // else a record that does not parse
-				all[name] = shared
-			}
-		}
-		return nil
-	}); err != nil {
-		return nil
 	}
-	s.sharings.replace(maps.Clone(all), revision)
-	return all
+	return names
 }

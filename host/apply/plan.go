@@ -66,6 +66,8 @@ func (r *run) plan(ctx context.Context, d *document) (*plan, error) {
 	desired.rollout = p.rollout
 	// The host sets this for new services, so a file that omits it has not drifted.
 	desired.upstreamTimeoutMs = cmp.Or(desired.upstreamTimeoutMs, stored.upstreamTimeoutMs)
+	// Neither value is the default of every service, so only a written one changes it.
+	desired.plaintext = cmp.Or(desired.plaintext, stored.plaintext)
 	p.keepRules(stored, &desired)
 	p.compare(stored, &desired)
 	p.planKillSwitches(&desired)

@@ -97,6 +97,9 @@ func (s *spec) policySettings() settings {
 	if s.crossBoundary != nil {
 		add("cross_boundary", boolean(s.crossBoundary), &request{CrossBoundary: s.crossBoundary}, &request{CrossBoundary: new(false)})
 	}
+	if s.plaintext != nil {
+		add("plaintext", boolean(s.plaintext), &request{Plaintext: s.plaintext}, &request{}) // never pruned
+	}
 	if p := s.strategy; p != nil {
 		add("strategy", pluginCodec(p), &request{Strategy: p.name, StrategyConfig: p.config}, &request{Strategy: defaultStrategy})
 	}

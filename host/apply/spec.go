@@ -24,6 +24,7 @@ type spec struct {
 
 	residency           *donav1.ResidencyPolicy
 	crossBoundary       *bool
+	plaintext           *bool
 	strategy, probe     *plugin
 	hold, auditPerBatch *bool
 	reporters           *[]string
@@ -80,6 +81,7 @@ func (s *spec) codec() codec {
 		{"policy", object([]field{
 			{"residency", optional(&s.residency, residencyCodec).with(notNull), "Restricts traffic to the endpoints in some regions. Requires the admin role. Default: any region."},
 			{"cross_boundary", optional(&s.crossBoundary, boolean), "Lets callers inside a boundary use this service's endpoints outside it. Setting or removing it requires the admin role."},
+			{"plaintext", optional(&s.plaintext, boolean), "Whether the service accepts callers without mTLS. Requires the admin role. If you omit the key, the stored value is kept, even with `--prune`. Default: `false` if its first endpoint has mTLS, otherwise `true`."},
 			{"strategy", optional(&s.strategy, pluginCodec), "The load-balancing plugin: its name, or a mapping with `plugin` and `config`. The name `default` resets it. Default: `least-connections`."},
 			{"probe", optional(&s.probe, pluginCodec), "The plugin with which the hosts check the health of each endpoint: its name, or a mapping with `plugin` and `config`. The name `none` removes it."},
 			{"hold_new_variants", optional(&s.hold, boolean), "Gives a new variant no traffic until a rollout, a weight or a flag selects it. With `false`, all variants share the traffic while the service has no weights. `rollout.auto` requires it. Default: `true`."},

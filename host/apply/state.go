@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -20,26 +21,28 @@ import (
 
 // state is everything in the store that a plan depends on.
 type state struct {
-	service  string
-	exists   bool
-	policy   *donav1.ServicePolicy
-	hold     *bool // nil if unset
-	flags    []*donav1.FlagRule
-	infos    map[string]*donav1.FlagInfo
-	ingress  []*donav1.Ingress
-	sharing  *donav1.SharedService
-	template *donav1.StartRolloutRequest
-	traffic  traffic
+	service   string
+	exists    bool
+	policy    *donav1.ServicePolicy
+	hold      *bool // nil if unset
+	plaintext *bool // nil unless an admin has set it
+	flags     []*donav1.FlagRule
+	infos     map[string]*donav1.FlagInfo
+	ingress   []*donav1.Ingress
+	sharing   *donav1.SharedService
+	template  *donav1.StartRolloutRequest
+	traffic   traffic
 
 	disabledByFile map[string]bool // by flag; a change also changes the flag's version
 }
 
 func (a *Applier) load(tx store.ReadTx, name string) (*state, error) {
 	s := &state{service: name, infos: map[string]*donav1.FlagInfo{}, disabledByFile: map[string]bool{}}
-	var errs [8]error // continuing after a cache miss lets a remote store batch the reads
+	var errs [9]error // continuing after a cache miss lets a remote store batch the reads
 	s.exists, errs[0] = a.Plane.Exists(tx, name)
 	s.policy, errs[1] = a.Plane.Policy(tx, name)
 	s.hold, errs[7] = a.Plane.HoldSetting(tx, name)
+	s.plaintext, errs[8] = a.Plane.PlaintextSetting(tx, name)
 	states, err := flags.States(tx, name)
 	for _, f := range states {
 		s.flags, s.infos[f.Rule.Flag] = append(s.flags, f.Rule), f.Info
@@ -56,6 +59,9 @@ func (a *Applier) load(tx store.ReadTx, name string) (*state, error) {
 func equal[M proto.Message](a, b M) bool { return proto.Equal(a, b) }
 
 func (s *state) equal(o *state) bool {
+	if !reflect.DeepEqual(s.plaintext, o.plaintext) {
+		return false
+	}
 	return s.exists == o.exists && equal(s.policy, o.policy) && slices.EqualFunc(s.flags, o.flags, equal) && maps.EqualFunc(s.infos, o.infos, equal) &&
 		slices.EqualFunc(s.ingress, o.ingress, equal) && equal(s.sharing, o.sharing) && equal(s.template, o.template) && s.traffic.equal(o.traffic)
 }
@@ -73,7 +79,7 @@ func (s *state) spec() *spec {
 	if p.Probe != "" {
 		out.probe = &plugin{p.Probe, p.ProbeConfig}
 	}
-	out.hold = s.hold
+	out.hold, out.plaintext = s.hold, s.plaintext
 	if p.LastResortDisabled {
 		out.lastResort = new(false)
 	}

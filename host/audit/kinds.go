@@ -48,6 +48,8 @@ var kinds = func() map[string][]string {
 		"preview.create":     "id variant",
 		"quarantine.lift":    "variant reason",
 		"policy.set":         "changed allowed_regions rule_id strategy probe hold_new_variants audit_per_batch last_resort reporters upstream_timeout_ms cross_boundary",
+		"plaintext.set":      "allowed reason",
+		"primary.set":        "endpoint_id previous callers reason",
 		"region.set":         regionKeys,
 		"region.delete":      regionKeys,
 		"boundary.exception": "service granted",

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/release/rollout"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
@@ -128,6 +129,9 @@ func (c *Controller) Start(ctx context.Context, actor string, req *donav1.StartD
 			return err
 		} else if !proto.Equal(current, release) {
 			return refusal.New(refusal.NotFound, "release %s was deleted", release.GetId())
+		}
+		if err := records.RejectTCP(tx, svc, "deployments"); err != nil {
+			return err
 		}
 		if started, err = live(tx, svc); err != nil {
 			return err

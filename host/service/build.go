@@ -47,6 +47,10 @@ type Snapshot struct {
 	closed  bool                 // a view whose boundary has no region that the policy allows
 
 	private privateFlags
+
+	connections *statev1.Connections
+	listed      []*item[*donav1.Endpoint] // the endpoints before a TCP service's are reduced to the primary
+	primary     *donav1.Primary           // of a TCP service's view; nil if no caller gets the view
 }
 
 // Build makes the snapshot of a service from what the store holds at one
@@ -84,6 +88,9 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 	if err := p.readRest(tx, service, next); err != nil {
 		return nil, err
 	}
+	if next.connections, err = loadConnections(tx, service); err != nil {
+		return nil, err
+	}
 	var changes changeSet
 	if previous.large && len(previous.damage) == 0 {
 		if changes, err = changesSince(tx, service, previous.head, next.head); err != nil {
@@ -101,6 +108,7 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 	if err := next.readEndpoints(tx, service, previous, changes); err != nil {
 		return nil, err
 	}
+	next.applyConnections()
 	if err := p.addViews(tx, next); err != nil { // before finish changes the weights
 		return nil, err
 	}
@@ -110,9 +118,13 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 	return next, nil
 }
 
-// finish adds the last resort and the checksum.
+// finish adds the last resort, or selects the primary of a TCP service, and then the checksum.
 func (p *Plane) finish(tx store.ReadTx, s *Snapshot) error {
-	if err := p.addLastResort(tx, s); err != nil {
+	route := p.addLastResort
+	if s.connections.GetTcp() != nil {
+		route = p.keepPrimary
+	}
+	if err := route(tx, s); err != nil {
 		return err
 	}
 	s.seal()
@@ -131,7 +143,7 @@ func (s *Snapshot) withEndpoints(endpoints []*item[*donav1.Endpoint]) *Snapshot 
 		Service: c.Service, Version: c.Version, Form: c.Form, Endpoints: messages(endpoints), Flags: c.Flags,
 		Residency: c.Residency, Plan: c.Plan, QuarantinedVariants: slices.Clone(c.QuarantinedVariants),
 		CookieKey: c.CookieKey, UpstreamTimeoutMs: c.UpstreamTimeoutMs, Rehearsal: c.Rehearsal, Preview: c.Preview,
-		RouteWatch: c.RouteWatch, Boundaries: c.Boundaries,
+		RouteWatch: c.RouteWatch, Boundaries: c.Boundaries, Connection: c.Connection,
 	}
 	for _, w := range c.Weights {
 		next.Config.Weights = append(next.Config.Weights, proto.CloneOf(w))
@@ -144,7 +156,7 @@ func prefetchBuild(tx store.ReadTx, service string, previous *Snapshot) (err err
 	if previous == nil {
 		return nil
 	}
-	keys := []string{regions.Key, headKey(service), urgentKey(service), removedKey(service), weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastresort.Key(service), templateKey(service), variantsKey(service)}
+	keys := []string{regions.Key, headKey(service), urgentKey(service), removedKey(service), weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastresort.Key(service), templateKey(service), variantsKey(service), connectionsKey(service)}
 	if previous.large {
 		keys = append(keys, journalKey(service))
 	} else {
@@ -165,7 +177,7 @@ func (s *Snapshot) readEndpoints(tx store.ReadTx, service string, previous *Snap
 		var state statev1.EndpointState
 		err := stored.Parse(key, rec.Value, &state)
 		into.message, into.ejected, into.cause = state.Endpoint, state.Out, lastResortCause(&state)
-		into.starting = starting(&state)
+		into.starting, into.tcp, into.exposed = starting(&state), state.Tcp, state.ExposedAddress
 		into.misplaced = err == nil && s.regions.Excludes(state.Endpoint)
 		return true, err
 	}
@@ -177,7 +189,10 @@ func (s *Snapshot) readEndpoints(tx store.ReadTx, service string, previous *Snap
 		return fmt.Errorf("service: endpoints of %s: %w", service, err)
 	}
 	s.endpoints = s.stored
-	unlisted := func(e *item[*donav1.Endpoint]) bool { return e.ejected || e.starting || e.misplaced }
+	unlisted := func(e *item[*donav1.Endpoint]) bool {
+		unusable := e.misplaced || s.lacksMTLS(e.message)
+		return e.ejected || e.starting || unusable
+	}
 	if slices.ContainsFunc(s.stored, unlisted) {
 		s.endpoints = slices.DeleteFunc(slices.Clone(s.stored), unlisted)
 	}
@@ -212,7 +227,7 @@ func messages[M proto.Message](items []*item[M]) []M {
 
 func (p *Plane) readRest(tx store.ReadTx, service string, s *Snapshot) error {
 	config := s.Config
-	if _, err := tx.GetMany(weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastresort.Key(service), templateKey(service), variantsKey(service)); err != nil {
+	if _, err := tx.GetMany(weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastresort.Key(service), templateKey(service), variantsKey(service), connectionsKey(service)); err != nil {
 		return err // one round trip; what follows finds them read
 	}
 	var head statev1.ServiceHead
@@ -340,7 +355,7 @@ func (s *Snapshot) built() *snapshot.Built {
 			Service: config.Service, Version: config.Version, Checksum: config.Checksum, Form: donav1.ConfigSnapshot_FORM_UNCHANGED,
 			// The checksum does not show whether the client has these.
 			LastResort: config.LastResort, CookieKey: config.CookieKey, UpstreamTimeoutMs: config.UpstreamTimeoutMs, Rehearsal: config.Rehearsal,
-			Preview: config.Preview, RouteWatch: config.RouteWatch, Boundaries: exempt,
+			Preview: config.Preview, RouteWatch: config.RouteWatch, Boundaries: exempt, Connection: config.Connection,
 		},
 	}
 }

@@ -29,8 +29,8 @@ func tombstone(head *statev1.ServiceHead) bool {
 	return head.DeletedMs != 0 && !head.Configured && head.LastEndpointMs == 0
 }
 
-// CheckDelete returns NotFound, or Precondition if the service has endpoints, or a residency or
-// sharing rule. Unless admin is set, it returns Denied for a service with settings that only
+// CheckDelete returns NotFound, or Precondition if the service has endpoints, or a residency,
+// sharing or plaintext rule. Unless admin is set, it returns Denied for a service with settings that only
 // admins may change.
 func (p *Plane) CheckDelete(tx store.ReadTx, service string, admin bool) error {
 	var head statev1.ServiceHead
@@ -57,8 +57,16 @@ func (p *Plane) CheckDelete(tx store.ReadTx, service string, admin bool) error {
 	if err != nil {
 		return err
 	}
+	connections, err := loadConnections(tx, service)
+	if err != nil {
+		return err
+	}
+	forbidden := forbidsPlaintext(connections) && connections.Plaintext.ByAdmin
 	adminPolicy := policy.Residency != nil || policy.AuditPerBatch || policy.CrossBoundary
 	adminRules := shared != nil || len(ingress) > 0
+	if !admin && forbidden {
+		return refusal.New(refusal.Denied, "an admin has forbidden plaintext for service %s; deleting it requires the admin role", service)
+	}
 	if !admin && (adminPolicy || adminRules) {
 		return refusal.New(refusal.Denied, "service %s has residency, audit, ingress or sharing rules; deleting it requires the admin role", service)
 	}
@@ -68,6 +76,8 @@ func (p *Plane) CheckDelete(tx store.ReadTx, service string, admin bool) error {
 		return refusal.New(refusal.Precondition, "service %s has a residency rule; remove it first with dona policy set %[1]s --clear-residency", service)
 	case shared != nil:
 		return refusal.New(refusal.Precondition, "service %s has a sharing rule; remove it first with dona share clear %[1]s", service)
+	case forbidden:
+		return refusal.New(refusal.Precondition, "an admin has forbidden plaintext for service %s; undo that first with dona policy set %[1]s --plaintext=true", service)
 	}
 	return nil
 }
@@ -109,7 +119,7 @@ func deleteSettings(tx store.Tx, service string) error {
 	if _, err := dropSilent(tx, service, func(*statev1.SilentEndpoint) bool { return true }); err != nil {
 		return err
 	}
-	for _, key := range []func(string) string{urgentKey, removedKey, weightsKey, quarantineKey, policyKey, planKey, planningKey, zonesKey, crashesKey, lastresort.Key, sharedKey, templateKey, variantsKey, pages.Key, records.AppErrorsKey} {
+	for _, key := range []func(string) string{urgentKey, removedKey, weightsKey, quarantineKey, policyKey, planKey, planningKey, zonesKey, crashesKey, lastresort.Key, sharedKey, connectionsKey, probeNoticeKey, plaintextCallersKey, templateKey, variantsKey, pages.Key, records.AppErrorsKey} {
 		if err := tx.Delete(key(service)); err != nil {
 			return err
 		}

@@ -15,7 +15,7 @@ func Delta(base, next *Snapshot) *donav1.ConfigSnapshot {
 	d := &donav1.ConfigSnapshot{
 		Service: to.Service, Version: to.Version, Checksum: to.Checksum,
 		Form: donav1.ConfigSnapshot_FORM_DELTA, BaseVersion: from.Version, UpstreamTimeoutMs: to.UpstreamTimeoutMs, Rehearsal: to.Rehearsal,
-		Preview: to.Preview, RouteWatch: to.RouteWatch,
+		Preview: to.Preview, RouteWatch: to.RouteWatch, Connection: to.Connection,
 	}
 	d.Endpoints, d.RemovedEndpoints = changed(base.endpoints, next.endpoints)
 	d.Flags, d.RemovedFlags = changed(base.flags, next.flags)

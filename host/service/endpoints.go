@@ -50,7 +50,7 @@ type origin struct {
 func prefetchEndpoint(tx store.Tx, lease *statev1.Lease, beat *donav1.EndpointHeartbeat) error {
 	service := lease.Scope
 	_, err := tx.GetMany(endpointKey(service, lease.Id), headKey(service), regions.Key, weightsKey(service), policyKey(service),
-		lastresort.Key(service), templateKey(service), addressKey(beat.Address))
+		lastresort.Key(service), templateKey(service), connectionsKey(service), addressKey(beat.Address))
 	return err
 }
 
@@ -70,17 +70,24 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 	if version != 0 && !damaged && old.Source != source {
 		return refusal.New(refusal.AlreadyExists, "a controller and another registrant both use this endpoint ID; choose another ID")
 	}
-	if beat.AutoRollout {
+	lacksMTLS, err := p.connections(tx, lease.Scope).admit(beat, source, &old, previous)
+	if err != nil {
+		return err
+	}
+	if beat.AutoRollout && !beat.Tcp {
 		if err := p.registerAutomatic(tx, lease, beat); err != nil {
 			return err
 		}
 	}
-	if beat.Rehearse {
+	if beat.Rehearse && !beat.Tcp {
 		if err := p.defaultToRehearsal(tx, lease, beat); err != nil {
 			return err
 		}
 	}
 	if err := p.registerInspect(tx, lease.Scope, beat); err != nil {
+		return err
+	}
+	if err := notePlaintextCallers(tx, lease.Scope, beat.PlaintextCallers); err != nil {
 		return err
 	}
 	if err := reportErrors(tx, lease.Scope, beat.Variant, beat.Errors, !beat.Reconnected); err != nil {
@@ -103,8 +110,10 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 		ReleaseId:    beat.ReleaseId,
 		Failure:      beat.Failure,
 
-		Tcp:            beat.Tcp,
-		ExposedAddress: beat.ExposedAddress,
+		Tcp:             beat.Tcp,
+		ExposedAddress:  beat.ExposedAddress,
+		AllowsPlaintext: beat.AllowsPlaintext,
+		LacksMtls:       lacksMTLS,
 	}
 	same := version != 0 && !damaged && old.Endpoint.Address == beat.Address && old.Endpoint.Variant == beat.Variant &&
 		old.Endpoint.Region == beat.Region && old.Endpoint.Zone == beat.Zone && maps.Equal(old.Labels, beat.Labels)
@@ -151,6 +160,10 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 	}
 	c := endpointChange(was, next)
 	c.recount = damaged
+	needsDecision := !sameConnections || beat.Tcp && !same
+	if live(next) && needsDecision {
+		c.arrival = next // also if it replaces a live endpoint
+	}
 	c.running = beat.Reconnected || from.after == 0 // the latter: a controller lists a service for the first time
 	if err := p.touch(tx, lease.Scope, c); err != nil {
 		return err
@@ -242,7 +255,7 @@ func endpointChange(from, to *statev1.EndpointState) change {
 	// What clients must stop using soon, they hear of soon.
 	c.removal = live(from) && !live(to) || lastResortCause(from) != 0 && lastResortCause(to) == 0 && !live(to)
 	if live(to) && !live(from) {
-		c.arrival = to.Endpoint.Variant
+		c.arrival = to
 	}
 	c.cell = func(head *statev1.ServiceHead) {
 		if live(from) {
@@ -260,15 +273,16 @@ func endpointChange(from, to *statev1.EndpointState) change {
 // unseen reports whether no snapshot shows a difference between two states of an
 // endpoint.
 func unseen(a, b *statev1.EndpointState) bool {
-	sameListing := a.Out == b.Out && a.Misplaced == b.Misplaced && starting(a) == starting(b)
+	sameExclusion := a.Misplaced == b.Misplaced && a.LacksMtls == b.LacksMtls
+	sameListing := a.Out == b.Out && sameExclusion && starting(a) == starting(b)
 	sameEntry := a.Out || a.Draining == b.Draining && proto.Equal(a.Endpoint, b.Endpoint)
 	return sameListing && sameEntry && lastResortCause(a) == lastResortCause(b)
 }
 
 // live reports whether an endpoint may be picked: it is there, does not drain, and
-// neither its checks nor its address keep it out.
+// neither its checks, its address nor a lack of mTLS keep it out.
 func live(e *statev1.EndpointState) bool {
-	excluded := e.GetOut() || e.GetMisplaced()
+	excluded := e.GetOut() || e.GetMisplaced() || e.GetLacksMtls()
 	return e != nil && !e.Draining && !excluded
 }
 

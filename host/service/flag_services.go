@@ -3,8 +3,10 @@ package service
 import (
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -12,6 +14,11 @@ import (
 type flagServices struct{ plane *Plane }
 
 func (s flagServices) Touch(tx store.Tx, service string, flag flags.Change) error {
+	if flag.After != nil && flagrule.Routes(flag.After) {
+		if err := records.RejectTCP(tx, service, "routing flags"); err != nil {
+			return err
+		}
+	}
 	c := change{urgent: flag.Urgent, recount: flag.Corrupt, configured: flag.After != nil}
 	switch {
 	case flag.After == nil:

@@ -39,6 +39,9 @@ func (p *Plane) BeatSteady(tx store.Tx, lease *statev1.Lease, payload proto.Mess
 	if err := reportErrors(tx, lease.Scope, old.Endpoint.GetVariant(), beat.Errors, false); err != nil {
 		return false, err
 	}
+	if err := notePlaintextCallers(tx, lease.Scope, beat.PlaintextCallers); err != nil {
+		return false, err
+	}
 	// Most heartbeats change nothing, so compare before copying the record.
 	reported := statev1.EndpointState{
 		Endpoint: old.Endpoint, RegisteredMs: old.RegisteredMs,
@@ -67,7 +70,8 @@ func (p *Plane) BeatSteady(tx store.Tx, lease *statev1.Lease, payload proto.Mess
 // Routine implements [session.SteadyPlane].
 func (p *Plane) Routine(payload proto.Message) bool {
 	beat := payload.(*donav1.EndpointHeartbeat)
-	return !beat.Draining && !beat.Failed && beat.Errors == nil
+	hasNews := beat.Errors != nil || len(beat.PlaintextCallers) > 0
+	return !beat.Draining && !beat.Failed && !hasNews
 }
 
 // WatchInputs implements [session.SteadyPlane]. Replacing or ending a lease always writes

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -185,6 +186,9 @@ func (p *Plane) applyHoldSetting(tx store.Tx, service string, policy *statev1.Po
 	hold := holdSetting(policy)
 	if hold == nil {
 		return nil
+	}
+	if tcp, err := records.IsTCP(tx, service); err != nil || tcp {
+		return err
 	}
 	w, _, weightsErr := p.Weights(tx, service)
 	variants, err := p.Variants(tx, service)

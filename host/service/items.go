@@ -19,9 +19,11 @@ type item[M proto.Message] struct {
 	state *statev1.FlagState // flags only; its Rule is message
 
 	// Endpoints only.
-	ejected   bool                            // by a probe, so it is not listed
-	starting  bool                            // not healthy yet, so it is not listed either
-	misplaced bool                            // its address lies only in other regions' networks, so it is not used at all
+	ejected   bool // by a probe, so it is not listed
+	starting  bool // not healthy yet, so it is not listed either
+	misplaced bool // its address lies only in other regions' networks, so it is not used at all
+	tcp       bool
+	exposed   string                          // where its application is reachable without mTLS
 	cause     donav1.LastResortEndpoint_Cause // set if it can serve only as a last resort
 }
 

@@ -143,7 +143,8 @@ func (s *Snapshot) splitMayRecover(r *donav1.LastResort) bool {
 		return slices.ContainsFunc(c.Weights, func(w *donav1.VariantWeight) bool { return w.Variant == e.Variant })
 	}
 	registered := slices.ContainsFunc(s.stored, func(e *item[*donav1.Endpoint]) bool {
-		usable := (e.message.LbWeight > 0 || e.starting) && !e.misplaced
+		excluded := e.misplaced || s.lacksMTLS(e.message)
+		usable := (e.message.LbWeight > 0 || e.starting) && !excluded
 		return usable && inSplit(e.message) && permitted(c, e.message)
 	})
 	return registered || slices.ContainsFunc(r.Endpoints, func(e *donav1.LastResortEndpoint) bool {
@@ -167,7 +168,7 @@ func permitted(c *donav1.ConfigSnapshot, e *donav1.Endpoint) bool {
 
 func (s *Snapshot) lastResortEndpoints(silent []*statev1.SilentEndpoint) (all []*donav1.LastResortEndpoint) {
 	add := func(e *donav1.Endpoint, cause donav1.LastResortEndpoint_Cause, since int64) {
-		usable := e.GetId() != "" && !s.closed
+		usable := e.GetId() != "" && !s.closed && !s.lacksMTLS(e)
 		if usable && permitted(s.Config, e) && !s.regions.Excludes(e) {
 			e = proto.CloneOf(e)
 			e.LbWeight = lastResortWeight

@@ -124,6 +124,9 @@ func (p *Plane) PlaceEndpoints(ctx context.Context) error {
 		if err := corruption.Ignore(p.placeService(ctx, service)); err != nil {
 			return err
 		}
+		if err := corruption.Ignore(p.placePrimaries(ctx, service)); err != nil {
+			return err
+		}
 	}
 	return nil
 }

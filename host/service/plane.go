@@ -78,11 +78,11 @@ func leaseKey(service, endpoint string) string { return "lease/service/" + servi
 // change is one write of a service's head: what it adds to the counts, and
 // whether it may wait for the coalescing window.
 type change struct {
-	urgent     bool   // a rollback, kill switch, quarantine or residency change
-	removal    bool   // an endpoint ended or drains
-	arrival    string // the variant of an endpoint that starts to serve
-	running    bool   // that endpoint may be older than those that serve, so it is not held
-	endpoint   string // the ID of the endpoint that changed, if any
+	urgent     bool                   // a rollback, kill switch, quarantine or residency change
+	removal    bool                   // an endpoint ended or drains
+	arrival    *statev1.EndpointState // an endpoint that starts to serve
+	running    bool                   // that endpoint may be older than those that serve, so it is not held
+	endpoint   string                 // the ID of the endpoint that changed, if any
 	endpoints  int
 	flags      int
 	bytes      int
@@ -105,6 +105,10 @@ func (p *Plane) touch(tx store.Tx, service string, c change) error {
 		if err := p.create(tx, service, &head); err != nil {
 			return err
 		}
+	}
+	served := hasServed(&head)
+	if c.arrival != nil || c.endpoints > 0 {
+		head.NeverServed = !served && c.arrival == nil
 	}
 	if c.recount {
 		if err := p.recount(tx, service, &head); err != nil {
@@ -131,7 +135,7 @@ func (p *Plane) touch(tx store.Tx, service string, c change) error {
 		head.CookieKey = []byte(rand.Text()[:cookieKeyBytes])
 	}
 	noteCompany(&head)
-	fresh := !c.running && isNew(&head, c.arrival)
+	fresh := !c.running && isNew(&head, c.arrival.GetEndpoint().GetVariant())
 	if c.cell != nil {
 		c.cell(&head)
 	}
@@ -160,10 +164,13 @@ func (p *Plane) touch(tx store.Tx, service string, c change) error {
 			return err
 		}
 	}
-	if err := store.Save(tx, headKey(service), &head); err != nil || c.arrival == "" {
+	if err := store.Save(tx, headKey(service), &head); err != nil || c.arrival == nil {
 		return err
 	}
-	return p.holdArrival(tx, service, &head, c.arrival, fresh)
+	if tcp, err := p.connections(tx, service).arrive(c.arrival, served); err != nil || tcp {
+		return err
+	}
+	return p.holdArrival(tx, service, &head, c.arrival.Endpoint.Variant, fresh)
 }
 
 func (p *Plane) create(tx store.Tx, service string, head *statev1.ServiceHead) error {

@@ -43,84 +43,103 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 		ctx = store.WithPriority(ctx, store.Critical)
 	}
 	return p.store.Update(ctx, store.Hard, func(tx store.Tx) error {
-		record, err := policyRecord(tx, req.Service)
-		if err != nil {
+		if err := p.putPolicy(tx, actor, req, away); err != nil {
 			return err
 		}
-		old := record.Policy
-		next := proto.Clone(old).(*donav1.ServicePolicy)
-		merge(next, req)
-		if next.Probe == "" && next.ProbeConfig != nil {
-			return refusal.Field("probe_config", "requires a probe") // taken away meanwhile
-		}
-		changed := changedParts(old, next)
-		if req.HoldNewVariants != nil {
-			if holdSetting(record) == nil && !*req.HoldNewVariants {
-				changed = append(changed, "hold_new_variants")
-			}
-			record.HoldDisabled = !*req.HoldNewVariants
-		}
-		if len(changed) == 0 {
-			return nil
-		}
-		if auto, err := automatic(tx, req.Service); err != nil {
-			return err
-		} else if auto && req.HoldNewVariants != nil && record.HoldDisabled {
-			return &refusal.Error{Kind: refusal.Precondition, Field: "hold_new_variants", Text: "is required by automatic rollouts: turn off rollout.auto first"}
-		}
-		newRule := slices.Contains(changed, "residency") || slices.Contains(changed, "cross_boundary")
-		if newRule {
-			if err := p.noteRule(tx, actor, req.Service, record, next.CrossBoundary); err != nil {
-				return err
-			}
-		}
-		record.Policy = next
-		if err := store.Save(tx, policyKey(req.Service), record); err != nil {
-			return err
-		}
-		if err := p.listProbed(tx, req.Service, next.Probe != ""); err != nil {
-			return err
-		}
-		if err := p.touch(tx, req.Service, change{
-			configured: true,
-			urgent:     newRule,
-			bytes:      itemBytes(next.GetResidency()) - itemBytes(old.GetResidency()),
-		}); err != nil {
-			return err
-		}
-		if err := p.applyHoldSetting(tx, req.Service, record); err != nil {
-			return err
-		}
-		if away != nil {
-			return away // after what would be refused whether or not the plugin is there
-		}
-		detail := map[string]string{
-			"changed":         audit.Value(changed),
-			"allowed_regions": audit.Value(next.GetResidency().GetAllowedRegions()),
-			"rule_id":         next.GetResidency().GetRuleId(),
-			"strategy":        next.Strategy,
-			"probe":           next.Probe,
-		}
-		if next.AuditPerBatch {
-			detail["audit_per_batch"] = "true"
-		}
-		if len(next.Reporters) > 0 {
-			detail["reporters"] = audit.Value(next.Reporters)
-		}
-		if next.UpstreamTimeoutMs > 0 {
-			detail["upstream_timeout_ms"] = fmt.Sprint(next.UpstreamTimeoutMs)
-		}
-		if next.LastResortDisabled {
-			detail["last_resort"] = "false"
-		}
-		if next.CrossBoundary {
-			detail["cross_boundary"] = "true"
-		}
-		if hold := holdSetting(record); hold != nil {
-			detail["hold_new_variants"] = fmt.Sprint(*hold)
-		}
-		return p.audit.Append(tx, req.Service, audit.Entry{Kind: "policy.set", Actor: actor, Detail: detail})
+		return p.connections(tx, req.Service).set(actor, req)
 	})
+}
+
+// putPolicy applies the settings that the policy's record has. If they change, it fails with away,
+// which may be nil.
+func (p *Plane) putPolicy(tx store.Tx, actor string, req *donav1.SetServicePolicyRequest, away error) error {
+	record, err := policyRecord(tx, req.Service)
+	if err != nil {
+		return err
+	}
+	old := record.Policy
+	next := proto.Clone(old).(*donav1.ServicePolicy)
+	merge(next, req)
+	if next.Probe == "" && next.ProbeConfig != nil {
+		return refusal.Field("probe_config", "requires a probe") // taken away meanwhile
+	}
+	changed := changedParts(old, next)
+	if req.HoldNewVariants != nil {
+		if holdSetting(record) == nil && !*req.HoldNewVariants {
+			changed = append(changed, "hold_new_variants")
+		}
+		record.HoldDisabled = !*req.HoldNewVariants
+	}
+	if len(changed) == 0 {
+		return nil
+	}
+	if auto, err := automatic(tx, req.Service); err != nil {
+		return err
+	} else if auto && req.HoldNewVariants != nil && record.HoldDisabled {
+		return &refusal.Error{Kind: refusal.Precondition, Field: "hold_new_variants", Text: "is required by automatic rollouts: turn off rollout.auto first"}
+	}
+	newRule := slices.Contains(changed, "residency") || slices.Contains(changed, "cross_boundary")
+	if newRule {
+		if err := p.noteRule(tx, actor, req.Service, record, next.CrossBoundary); err != nil {
+			return err
+		}
+	}
+	record.Policy = next
+	if err := store.Save(tx, policyKey(req.Service), record); err != nil {
+		return err
+	}
+	if err := p.listProbed(tx, req.Service, next.Probe != ""); err != nil {
+		return err
+	}
+	if slices.Contains(changed, "probe") || slices.Contains(changed, "probe_config") {
+		if err := tx.Put(probeNoticeKey(req.Service), []byte{1}); err != nil {
+			return err
+		}
+	}
+	if err := p.touch(tx, req.Service, change{
+		configured: true,
+		urgent:     newRule,
+		bytes:      itemBytes(next.GetResidency()) - itemBytes(old.GetResidency()),
+	}); err != nil {
+		return err
+	}
+	if newRule {
+		if err := p.connections(tx, req.Service).settlePrimaries(); err != nil {
+			return err
+		}
+	}
+	if err := p.applyHoldSetting(tx, req.Service, record); err != nil {
+		return err
+	}
+	if away != nil {
+		return away // after what would be refused whether or not the plugin is there
+	}
+	detail := map[string]string{
+		"changed":         audit.Value(changed),
+		"allowed_regions": audit.Value(next.GetResidency().GetAllowedRegions()),
+		"rule_id":         next.GetResidency().GetRuleId(),
+		"strategy":        next.Strategy,
+		"probe":           next.Probe,
+	}
+	if next.AuditPerBatch {
+		detail["audit_per_batch"] = "true"
+	}
+	if len(next.Reporters) > 0 {
+		detail["reporters"] = audit.Value(next.Reporters)
+	}
+	if next.UpstreamTimeoutMs > 0 {
+		detail["upstream_timeout_ms"] = fmt.Sprint(next.UpstreamTimeoutMs)
+	}
+	if next.LastResortDisabled {
+		detail["last_resort"] = "false"
+	}
+	if next.CrossBoundary {
+		detail["cross_boundary"] = "true"
+	}
+	if hold := holdSetting(record); hold != nil {
+		detail["hold_new_variants"] = fmt.Sprint(*hold)
+	}
+	return p.audit.Append(tx, req.Service, audit.Entry{Kind: "policy.set", Actor: actor, Detail: detail})
 }
 
 // ChangesRule reports whether a request sets where calls may go, or who may make them. Such a
@@ -129,7 +148,9 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 func ChangesRule(request proto.Message) bool {
 	switch req := request.(type) {
 	case *donav1.SetServicePolicyRequest:
-		return req.Residency != nil || req.ClearResidency || req.CrossBoundary != nil
+		connections := req.Plaintext != nil || req.Primary != ""
+		residency := req.Residency != nil || req.ClearResidency || req.CrossBoundary != nil
+		return connections || residency
 	case *donav1.SetIngressRequest, *donav1.SetSharedServiceRequest:
 		return true
 	}
@@ -189,7 +210,7 @@ func checkPolicy(req *donav1.SetServicePolicyRequest) error {
 	if proto.Equal(req, &donav1.SetServicePolicyRequest{Service: req.Service}) {
 		return refusal.Field("residency", "and all other settings are unset: specify what to change")
 	}
-	if err := checkReporters(req); err != nil {
+	if err := cmp.Or(checkReporters(req), checkPrimary(req)); err != nil {
 		return err
 	}
 	if ms, most := int64(req.GetUpstreamTimeoutMs()), limits.MaxUpstreamTimeout.Milliseconds(); ms > most {

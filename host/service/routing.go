@@ -72,7 +72,7 @@ func (s *Snapshot) Warnings(stats []*donav1.VariantStats) (warnings []string) {
 	if s.degraded != "" && !slices.Contains(warnings, s.degraded) {
 		warnings = append(warnings, s.degraded)
 	}
-	return slices.Concat(warnings, s.addressConflicts(), s.regionWarnings())
+	return slices.Concat(warnings, s.addressConflicts(), s.regionWarnings(), s.connectionWarnings())
 }
 
 // maxListedProblems limits the warnings of one kind about a service's endpoints.

@@ -70,7 +70,7 @@ func (p *Plane) syncService(tx store.Tx, req *donav1.SyncEndpointsRequest) (conf
 	if len(req.Put)+len(req.Remove) == 0 {
 		return nil, nil
 	}
-	keys := []string{regions.Key, headKey(req.Service), weightsKey(req.Service), policyKey(req.Service), lastresort.Key(req.Service), templateKey(req.Service)}
+	keys := []string{regions.Key, headKey(req.Service), weightsKey(req.Service), policyKey(req.Service), lastresort.Key(req.Service), templateKey(req.Service), connectionsKey(req.Service)}
 	for _, e := range req.Put {
 		keys = append(keys, endpointKey(req.Service, e.Id), addressKey(e.Address))
 	}

@@ -33,6 +33,11 @@ func (p *Plane) RolloutTemplate(tx store.ReadTx, service string) (*donav1.StartR
 // PutRolloutTemplate replaces the template, or deletes it if it is nil. The caller
 // writes the audit entry.
 func (p *Plane) PutRolloutTemplate(tx store.Tx, service string, template *donav1.StartRolloutRequest) error {
+	if template.GetAuto() {
+		if err := records.RejectTCP(tx, service, "automatic rollouts"); err != nil {
+			return err
+		}
+	}
 	if err := p.noteRehearsalChange(tx, service, template); err != nil {
 		return err
 	}
@@ -66,7 +71,11 @@ func (p *Plane) PutRolloutTemplate(tx store.Tx, service string, template *donav1
 func automatic(tx store.ReadTx, service string) (bool, error) {
 	var template donav1.StartRolloutRequest
 	_, err := stored.LoadDerived(tx, templateKey(service), &template)
-	return template.Auto, err
+	if err != nil || !template.Auto {
+		return false, err
+	}
+	tcp, err := records.IsTCP(tx, service)
+	return !tcp, err
 }
 
 // registerAutomatic turns on automatic rollouts at an endpoint's request. An endpoint of a release
@@ -96,10 +105,13 @@ func (p *Plane) DefaultToAutomatic(tx store.Tx, service, actor string, updating 
 	return p.makeAutomatic(tx, service, actor, "a controller turned on automatic rollouts", records.DefaultEvidenceWaitSeconds)
 }
 
-// routedManually reports whether a service has rollout settings, a routing flag, or several variants
-// that serve or are meant to.
+// routedManually reports whether a service is a TCP service, or has rollout settings, a routing flag,
+// or several variants that serve or are meant to.
 func (p *Plane) routedManually(tx store.ReadTx, service string, updating []string) (bool, error) {
 	if template, err := tx.Get(templateKey(service)); err != nil || template.Exists() {
+		return true, err
+	}
+	if tcp, err := records.IsTCP(tx, service); err != nil || tcp {
 		return true, err
 	}
 	policy, policyErr := policyRecord(tx, service)

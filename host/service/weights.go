@@ -30,6 +30,11 @@ func (p *Plane) PutWeights(tx store.Tx, service string, weights []*donav1.Varian
 	if err != nil {
 		return err
 	}
+	if len(weights) > 0 {
+		if err := records.RejectTCP(tx, service, "weights"); err != nil {
+			return err
+		}
+	}
 	next := &statev1.Weights{Weights: weights, RolloutId: rolloutID}
 	if rolloutID != "" && len(weights) > 1 {
 		history, err := p.VariantHistory(tx, service)

@@ -95,6 +95,8 @@ func denyAdminSettings(req *donav1.SetServicePolicyRequest) error {
 		return refusal.New(refusal.Denied, "changing residency or audit settings requires the admin role")
 	case req.CrossBoundary != nil:
 		return refusal.New(refusal.Denied, "changing cross_boundary requires the admin role")
+	case req.Plaintext != nil:
+		return refusal.New(refusal.Denied, "changing plaintext requires the admin role")
 	case req.ProbeConfig.GetFields()["allow"] != nil:
 		return refusal.New(refusal.Denied, "allow in a probe configuration requires the admin role")
 	}

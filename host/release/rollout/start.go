@@ -250,6 +250,9 @@ func (p *Prepared) supersede(tx store.Tx, actor string, s *scene) (err error) {
 // quarantine has to be lifted for it.
 func (c *Controller) allowed(tx store.ReadTx, s *scene, req *donav1.StartRolloutRequest) (lift bool, err error) {
 	service, canary, stable := req.GetService(), req.GetCanaryVariant(), req.GetStableVariant()
+	if err := records.RejectTCP(tx, service, "rollouts"); err != nil {
+		return false, err
+	}
 	live := s != nil && s.state.Phase.Live()
 	deferred := live && s.state.deferred != 0
 	if !live {

@@ -33,10 +33,16 @@ func (m *Manager) Reconcile(tx store.Tx, service string, durability store.Durabi
 	if err != nil {
 		return nil, 0, err
 	}
+	tcp, err := records.IsTCP(tx, service)
+	if err != nil {
+		return nil, 0, err
+	}
 	baked := l.Bake != nil
 	for _, v := range l.Variants {
 		switch {
 		case v.Stage != waiting && v.Stage != retiring:
+		case tcp: // planned before it became a TCP service
+			l.keep(v.Variant)
 		case slices.Contains(l.serving, v.Variant): // as a service's first variant does
 			l.serve(l.serving)
 		case l.quarantined(v.Variant) != nil, v.Stage == waiting && !l.template.GetAuto():

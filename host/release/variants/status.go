@@ -53,6 +53,9 @@ func (l *lineup) mayBeAnotherBuild(e *statev1.EndpointState) bool {
 
 // Status describes a variant. An unknown service or variant is not an error.
 func (m *Manager) Status(tx store.ReadTx, service, variant string) (*donav1.VariantStatus, error) {
+	if st, err := m.tcpStatus(tx, service, variant); st != nil || err != nil {
+		return st, err
+	}
 	l, err := m.loadLineup(tx, service)
 	if err != nil {
 		return nil, err

@@ -1538,7 +1538,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{74, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{77, 0}
 }
 
 type ShapeObservation_Result int32
@@ -1590,7 +1590,7 @@ func (x ShapeObservation_Result) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ShapeObservation_Result.Descriptor instead.
 func (ShapeObservation_Result) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{102, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{105, 0}
 }
 
 type Empty struct {
@@ -8416,8 +8416,17 @@ type SetServicePolicyRequest struct {
 	ClearReporters    bool                   `protobuf:"varint,12,opt,name=clear_reporters,json=clearReporters,proto3" json:"clear_reporters,omitempty"`                  // count the reports of all callers
 	UpstreamTimeoutMs *uint32                `protobuf:"varint,13,opt,name=upstream_timeout_ms,json=upstreamTimeoutMs,proto3,oneof" json:"upstream_timeout_ms,omitempty"` // how long dona proxy waits for an endpoint, at most 24 h; 0 = the proxy's default
 	CrossBoundary     *bool                  `protobuf:"varint,14,opt,name=cross_boundary,json=crossBoundary,proto3,oneof" json:"cross_boundary,omitempty"`               // callers inside a boundary may use endpoints outside it; requires the admin role
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Whether the service accepts plaintext; requires the admin role. False is rejected while an endpoint
+	// that has traffic lacks mTLS.
+	Plaintext *bool `protobuf:"varint,15,opt,name=plaintext,proto3,oneof" json:"plaintext,omitempty"`
+	// The ID of the endpoint of a TCP service that gets the connections of the callers in its boundary,
+	// and of the other callers of the endpoint that it replaces.
+	Primary string `protobuf:"bytes,16,opt,name=primary,proto3" json:"primary,omitempty"`
+	// With primary: change it only for the callers in this region's boundary or, if the region is in
+	// none, for the callers outside every boundary.
+	PrimaryFor    string `protobuf:"bytes,17,opt,name=primary_for,json=primaryFor,proto3" json:"primary_for,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetServicePolicyRequest) Reset() {
@@ -8548,6 +8557,27 @@ func (x *SetServicePolicyRequest) GetCrossBoundary() bool {
 	return false
 }
 
+func (x *SetServicePolicyRequest) GetPlaintext() bool {
+	if x != nil && x.Plaintext != nil {
+		return *x.Plaintext
+	}
+	return false
+}
+
+func (x *SetServicePolicyRequest) GetPrimary() string {
+	if x != nil {
+		return x.Primary
+	}
+	return ""
+}
+
+func (x *SetServicePolicyRequest) GetPrimaryFor() string {
+	if x != nil {
+		return x.PrimaryFor
+	}
+	return ""
+}
+
 type GetStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -8613,6 +8643,7 @@ type StatusReply struct {
 	VariantImages     map[string]string `protobuf:"bytes,16,rep,name=variant_images,json=variantImages,proto3" json:"variant_images,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by variant, if a controller reported one
 	StartingEndpoints []*Endpoint       `protobuf:"bytes,17,rep,name=starting_endpoints,json=startingEndpoints,proto3" json:"starting_endpoints,omitempty"`                                                               // not healthy yet, and therefore absent from config
 	Health            *ServiceHealth    `protobuf:"bytes,18,opt,name=health,proto3" json:"health,omitempty"`
+	Connections       *ConnectionStatus `protobuf:"bytes,19,opt,name=connections,proto3" json:"connections,omitempty"` // absent unless the service has mTLS, TCP or a plaintext setting
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -8773,6 +8804,237 @@ func (x *StatusReply) GetHealth() *ServiceHealth {
 	return nil
 }
 
+func (x *StatusReply) GetConnections() *ConnectionStatus {
+	if x != nil {
+		return x.Connections
+	}
+	return nil
+}
+
+// How callers connect to a service, beyond what its snapshot shows.
+type ConnectionStatus struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	PlaintextAccepted bool                   `protobuf:"varint,1,opt,name=plaintext_accepted,json=plaintextAccepted,proto3" json:"plaintext_accepted,omitempty"`
+	// The callers that its mTLS endpoints have served without mTLS in the last day, the latest first.
+	PlaintextCallers     []*PlaintextCaller `protobuf:"bytes,2,rep,name=plaintext_callers,json=plaintextCallers,proto3" json:"plaintext_callers,omitempty"`
+	MorePlaintextCallers bool               `protobuf:"varint,3,opt,name=more_plaintext_callers,json=morePlaintextCallers,proto3" json:"more_plaintext_callers,omitempty"` // the list was full
+	// They lack the mTLS that the service requires, and are therefore absent from config.
+	RefusedEndpoints []*Endpoint       `protobuf:"bytes,4,rep,name=refused_endpoints,json=refusedEndpoints,proto3" json:"refused_endpoints,omitempty"`
+	ExposedAddresses map[string]string `protobuf:"bytes,5,rep,name=exposed_addresses,json=exposedAddresses,proto3" json:"exposed_addresses,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by endpoint ID: where its application is reachable without mTLS
+	Tcp              bool              `protobuf:"varint,6,opt,name=tcp,proto3" json:"tcp,omitempty"`
+	Primaries        []*Primary        `protobuf:"bytes,7,rep,name=primaries,proto3" json:"primaries,omitempty"`                                       // with tcp
+	WaitingEndpoints []string          `protobuf:"bytes,8,rep,name=waiting_endpoints,json=waitingEndpoints,proto3" json:"waiting_endpoints,omitempty"` // with tcp: the IDs of the endpoints in config that are no caller's primary
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *ConnectionStatus) Reset() {
+	*x = ConnectionStatus{}
+	mi := &file_dona_v1_control_proto_msgTypes[69]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConnectionStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConnectionStatus) ProtoMessage() {}
+
+func (x *ConnectionStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[69]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConnectionStatus.ProtoReflect.Descriptor instead.
+func (*ConnectionStatus) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
+}
+
+func (x *ConnectionStatus) GetPlaintextAccepted() bool {
+	if x != nil {
+		return x.PlaintextAccepted
+	}
+	return false
+}
+
+func (x *ConnectionStatus) GetPlaintextCallers() []*PlaintextCaller {
+	if x != nil {
+		return x.PlaintextCallers
+	}
+	return nil
+}
+
+func (x *ConnectionStatus) GetMorePlaintextCallers() bool {
+	if x != nil {
+		return x.MorePlaintextCallers
+	}
+	return false
+}
+
+func (x *ConnectionStatus) GetRefusedEndpoints() []*Endpoint {
+	if x != nil {
+		return x.RefusedEndpoints
+	}
+	return nil
+}
+
+func (x *ConnectionStatus) GetExposedAddresses() map[string]string {
+	if x != nil {
+		return x.ExposedAddresses
+	}
+	return nil
+}
+
+func (x *ConnectionStatus) GetTcp() bool {
+	if x != nil {
+		return x.Tcp
+	}
+	return false
+}
+
+func (x *ConnectionStatus) GetPrimaries() []*Primary {
+	if x != nil {
+		return x.Primaries
+	}
+	return nil
+}
+
+func (x *ConnectionStatus) GetWaitingEndpoints() []string {
+	if x != nil {
+		return x.WaitingEndpoints
+	}
+	return nil
+}
+
+type PlaintextCaller struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Address        string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`                                          // IP
+	LastSeenUnixMs int64                  `protobuf:"varint,2,opt,name=last_seen_unix_ms,json=lastSeenUnixMs,proto3" json:"last_seen_unix_ms,omitempty"` // to about a minute
+	Services       []string               `protobuf:"bytes,3,rep,name=services,proto3" json:"services,omitempty"`                                        // of the callers that now watch the service from this address
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *PlaintextCaller) Reset() {
+	*x = PlaintextCaller{}
+	mi := &file_dona_v1_control_proto_msgTypes[70]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlaintextCaller) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlaintextCaller) ProtoMessage() {}
+
+func (x *PlaintextCaller) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[70]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlaintextCaller.ProtoReflect.Descriptor instead.
+func (*PlaintextCaller) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
+}
+
+func (x *PlaintextCaller) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *PlaintextCaller) GetLastSeenUnixMs() int64 {
+	if x != nil {
+		return x.LastSeenUnixMs
+	}
+	return 0
+}
+
+func (x *PlaintextCaller) GetServices() []string {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
+// The endpoint of a TCP service that one group of callers uses.
+type Primary struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Boundary      string                 `protobuf:"bytes,1,opt,name=boundary,proto3" json:"boundary,omitempty"`                       // of the callers; empty = all that no boundary restricts
+	EndpointId    string                 `protobuf:"bytes,2,opt,name=endpoint_id,json=endpointId,proto3" json:"endpoint_id,omitempty"` // empty = they have none
+	Problem       string                 `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`                         // why they get no connection, and the fix; empty = they do
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Primary) Reset() {
+	*x = Primary{}
+	mi := &file_dona_v1_control_proto_msgTypes[71]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Primary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Primary) ProtoMessage() {}
+
+func (x *Primary) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[71]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Primary.ProtoReflect.Descriptor instead.
+func (*Primary) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
+}
+
+func (x *Primary) GetBoundary() string {
+	if x != nil {
+		return x.Boundary
+	}
+	return ""
+}
+
+func (x *Primary) GetEndpointId() string {
+	if x != nil {
+		return x.EndpointId
+	}
+	return ""
+}
+
+func (x *Primary) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
 // What the callers of all hosts experience. The strings are human-readable.
 type ServiceHealth struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -8790,7 +9052,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8802,7 +9064,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8815,7 +9077,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ServiceHealth) GetSummary() string {
@@ -8889,7 +9151,7 @@ type Outage struct {
 
 func (x *Outage) Reset() {
 	*x = Outage{}
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8901,7 +9163,7 @@ func (x *Outage) String() string {
 func (*Outage) ProtoMessage() {}
 
 func (x *Outage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8914,7 +9176,7 @@ func (x *Outage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outage.ProtoReflect.Descriptor instead.
 func (*Outage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Outage) GetSinceUnix() int64 {
@@ -8974,7 +9236,7 @@ type CallerStatus struct {
 
 func (x *CallerStatus) Reset() {
 	*x = CallerStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8986,7 +9248,7 @@ func (x *CallerStatus) String() string {
 func (*CallerStatus) ProtoMessage() {}
 
 func (x *CallerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8999,7 +9261,7 @@ func (x *CallerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerStatus.ProtoReflect.Descriptor instead.
 func (*CallerStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *CallerStatus) GetId() string {
@@ -9063,7 +9325,7 @@ type EndpointError struct {
 
 func (x *EndpointError) Reset() {
 	*x = EndpointError{}
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9075,7 +9337,7 @@ func (x *EndpointError) String() string {
 func (*EndpointError) ProtoMessage() {}
 
 func (x *EndpointError) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9088,7 +9350,7 @@ func (x *EndpointError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointError.ProtoReflect.Descriptor instead.
 func (*EndpointError) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *EndpointError) GetEndpointId() string {
@@ -9131,7 +9393,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9143,7 +9405,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9156,7 +9418,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -9198,7 +9460,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9210,7 +9472,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9223,7 +9485,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -9309,13 +9571,14 @@ type ServicePolicy struct {
 	Reporters          []string               `protobuf:"bytes,9,rep,name=reporters,proto3" json:"reporters,omitempty"`                                              // the caller services whose reports count toward rollouts; empty = all
 	UpstreamTimeoutMs  uint32                 `protobuf:"varint,10,opt,name=upstream_timeout_ms,json=upstreamTimeoutMs,proto3" json:"upstream_timeout_ms,omitempty"` // how long dona proxy waits for an endpoint; 0 = the proxy's default
 	CrossBoundary      bool                   `protobuf:"varint,11,opt,name=cross_boundary,json=crossBoundary,proto3" json:"cross_boundary,omitempty"`               // callers inside a boundary may use endpoints outside it
+	Plaintext          *bool                  `protobuf:"varint,12,opt,name=plaintext,proto3,oneof" json:"plaintext,omitempty"`                                      // whether the service accepts plaintext; absent until it has mTLS or an admin sets it
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9327,7 +9590,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9340,7 +9603,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -9420,6 +9683,13 @@ func (x *ServicePolicy) GetCrossBoundary() bool {
 	return false
 }
 
+func (x *ServicePolicy) GetPlaintext() bool {
+	if x != nil && x.Plaintext != nil {
+		return *x.Plaintext
+	}
+	return false
+}
+
 type ExposureCount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Flag          string                 `protobuf:"bytes,1,opt,name=flag,proto3" json:"flag,omitempty"`
@@ -9433,7 +9703,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9445,7 +9715,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9458,7 +9728,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -9509,7 +9779,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9521,7 +9791,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9534,7 +9804,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -9584,7 +9854,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9596,7 +9866,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9609,7 +9879,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Ingress) GetService() string {
@@ -9650,7 +9920,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9662,7 +9932,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9675,7 +9945,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -9701,7 +9971,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9713,7 +9983,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9726,7 +9996,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -9747,7 +10017,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9759,7 +10029,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9772,7 +10042,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *SharedService) GetService() string {
@@ -9805,7 +10075,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9817,7 +10087,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9830,7 +10100,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -9849,7 +10119,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9861,7 +10131,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9874,7 +10144,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -9893,7 +10163,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9905,7 +10175,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9918,7 +10188,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -9937,7 +10207,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9949,7 +10219,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9962,7 +10232,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -9982,7 +10252,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9994,7 +10264,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10007,7 +10277,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -10034,7 +10304,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10046,7 +10316,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10059,7 +10329,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -10086,7 +10356,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10098,7 +10368,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10111,7 +10381,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -10136,7 +10406,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10148,7 +10418,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10161,7 +10431,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
 }
 
 type ListServicesReply struct {
@@ -10173,7 +10443,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10185,7 +10455,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10198,7 +10468,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -10223,7 +10493,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10235,7 +10505,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10248,7 +10518,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -10313,7 +10583,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10325,7 +10595,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10338,7 +10608,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -10415,7 +10685,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10427,7 +10697,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10440,7 +10710,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Comparison) GetAll() *ComparedTraffic {
@@ -10592,7 +10862,7 @@ type SuspectedRoute struct {
 
 func (x *SuspectedRoute) Reset() {
 	*x = SuspectedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10604,7 +10874,7 @@ func (x *SuspectedRoute) String() string {
 func (*SuspectedRoute) ProtoMessage() {}
 
 func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10617,7 +10887,7 @@ func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuspectedRoute.ProtoReflect.Descriptor instead.
 func (*SuspectedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *SuspectedRoute) GetRoute() string {
@@ -10731,7 +11001,7 @@ type FailedRoute struct {
 
 func (x *FailedRoute) Reset() {
 	*x = FailedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10743,7 +11013,7 @@ func (x *FailedRoute) String() string {
 func (*FailedRoute) ProtoMessage() {}
 
 func (x *FailedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10756,7 +11026,7 @@ func (x *FailedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedRoute.ProtoReflect.Descriptor instead.
 func (*FailedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *FailedRoute) GetRoute() string {
@@ -10886,7 +11156,7 @@ type ComparedTraffic struct {
 
 func (x *ComparedTraffic) Reset() {
 	*x = ComparedTraffic{}
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10898,7 +11168,7 @@ func (x *ComparedTraffic) String() string {
 func (*ComparedTraffic) ProtoMessage() {}
 
 func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10911,7 +11181,7 @@ func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedTraffic.ProtoReflect.Descriptor instead.
 func (*ComparedTraffic) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ComparedTraffic) GetRoute() string {
@@ -10955,7 +11225,7 @@ type ComparedPeriod struct {
 
 func (x *ComparedPeriod) Reset() {
 	*x = ComparedPeriod{}
-	mi := &file_dona_v1_control_proto_msgTypes[97]
+	mi := &file_dona_v1_control_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10967,7 +11237,7 @@ func (x *ComparedPeriod) String() string {
 func (*ComparedPeriod) ProtoMessage() {}
 
 func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[97]
+	mi := &file_dona_v1_control_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10980,7 +11250,7 @@ func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedPeriod.ProtoReflect.Descriptor instead.
 func (*ComparedPeriod) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{97}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ComparedPeriod) GetBasisPoints() uint32 {
@@ -11032,7 +11302,7 @@ type Cohort struct {
 
 func (x *Cohort) Reset() {
 	*x = Cohort{}
-	mi := &file_dona_v1_control_proto_msgTypes[98]
+	mi := &file_dona_v1_control_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11044,7 +11314,7 @@ func (x *Cohort) String() string {
 func (*Cohort) ProtoMessage() {}
 
 func (x *Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[98]
+	mi := &file_dona_v1_control_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11057,7 +11327,7 @@ func (x *Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cohort.ProtoReflect.Descriptor instead.
 func (*Cohort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{98}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Cohort) GetRequests() uint64 {
@@ -11141,7 +11411,7 @@ type SymptomCount struct {
 
 func (x *SymptomCount) Reset() {
 	*x = SymptomCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[99]
+	mi := &file_dona_v1_control_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11153,7 +11423,7 @@ func (x *SymptomCount) String() string {
 func (*SymptomCount) ProtoMessage() {}
 
 func (x *SymptomCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[99]
+	mi := &file_dona_v1_control_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11166,7 +11436,7 @@ func (x *SymptomCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymptomCount.ProtoReflect.Descriptor instead.
 func (*SymptomCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{99}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SymptomCount) GetSymptom() string {
@@ -11282,7 +11552,7 @@ type CallSample struct {
 
 func (x *CallSample) Reset() {
 	*x = CallSample{}
-	mi := &file_dona_v1_control_proto_msgTypes[100]
+	mi := &file_dona_v1_control_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11294,7 +11564,7 @@ func (x *CallSample) String() string {
 func (*CallSample) ProtoMessage() {}
 
 func (x *CallSample) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[100]
+	mi := &file_dona_v1_control_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11307,7 +11577,7 @@ func (x *CallSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallSample.ProtoReflect.Descriptor instead.
 func (*CallSample) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{100}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *CallSample) GetBasisPoints() uint32 {
@@ -11541,7 +11811,7 @@ type ShapeChange struct {
 
 func (x *ShapeChange) Reset() {
 	*x = ShapeChange{}
-	mi := &file_dona_v1_control_proto_msgTypes[101]
+	mi := &file_dona_v1_control_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11553,7 +11823,7 @@ func (x *ShapeChange) String() string {
 func (*ShapeChange) ProtoMessage() {}
 
 func (x *ShapeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[101]
+	mi := &file_dona_v1_control_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11566,7 +11836,7 @@ func (x *ShapeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeChange.ProtoReflect.Descriptor instead.
 func (*ShapeChange) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{101}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ShapeChange) GetField() string {
@@ -11604,7 +11874,7 @@ type ShapeObservation struct {
 
 func (x *ShapeObservation) Reset() {
 	*x = ShapeObservation{}
-	mi := &file_dona_v1_control_proto_msgTypes[102]
+	mi := &file_dona_v1_control_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11616,7 +11886,7 @@ func (x *ShapeObservation) String() string {
 func (*ShapeObservation) ProtoMessage() {}
 
 func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[102]
+	mi := &file_dona_v1_control_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11629,7 +11899,7 @@ func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeObservation.ProtoReflect.Descriptor instead.
 func (*ShapeObservation) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{102}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ShapeObservation) GetId() uint32 {
@@ -11678,7 +11948,7 @@ type ReleaseSummary_Evidence struct {
 
 func (x *ReleaseSummary_Evidence) Reset() {
 	*x = ReleaseSummary_Evidence{}
-	mi := &file_dona_v1_control_proto_msgTypes[105]
+	mi := &file_dona_v1_control_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11690,7 +11960,7 @@ func (x *ReleaseSummary_Evidence) String() string {
 func (*ReleaseSummary_Evidence) ProtoMessage() {}
 
 func (x *ReleaseSummary_Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[105]
+	mi := &file_dona_v1_control_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11740,7 +12010,7 @@ type ReleaseSummary_Action struct {
 
 func (x *ReleaseSummary_Action) Reset() {
 	*x = ReleaseSummary_Action{}
-	mi := &file_dona_v1_control_proto_msgTypes[106]
+	mi := &file_dona_v1_control_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11752,7 +12022,7 @@ func (x *ReleaseSummary_Action) String() string {
 func (*ReleaseSummary_Action) ProtoMessage() {}
 
 func (x *ReleaseSummary_Action) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[106]
+	mi := &file_dona_v1_control_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12703,7 +12973,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
 	"\tconsumers\x18\x02 \x03(\tR\tconsumers\x12'\n" +
 	"\x0fallowed_regions\x18\x03 \x03(\tR\x0eallowedRegions\x12\x16\n" +
-	"\x06delete\x18\x04 \x01(\bR\x06delete\"\xd5\x05\n" +
+	"\x06delete\x18\x04 \x01(\bR\x06delete\"\xc1\x06\n" +
 	"\x17SetServicePolicyRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x126\n" +
 	"\tresidency\x18\x02 \x01(\v2\x18.dona.v1.ResidencyPolicyR\tresidency\x12\x1a\n" +
@@ -12720,14 +12990,20 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\treporters\x18\v \x03(\tR\treporters\x12'\n" +
 	"\x0fclear_reporters\x18\f \x01(\bR\x0eclearReporters\x123\n" +
 	"\x13upstream_timeout_ms\x18\r \x01(\rH\x03R\x11upstreamTimeoutMs\x88\x01\x01\x12*\n" +
-	"\x0ecross_boundary\x18\x0e \x01(\bH\x04R\rcrossBoundary\x88\x01\x01B\x14\n" +
+	"\x0ecross_boundary\x18\x0e \x01(\bH\x04R\rcrossBoundary\x88\x01\x01\x12!\n" +
+	"\tplaintext\x18\x0f \x01(\bH\x05R\tplaintext\x88\x01\x01\x12\x18\n" +
+	"\aprimary\x18\x10 \x01(\tR\aprimary\x12\x1f\n" +
+	"\vprimary_for\x18\x11 \x01(\tR\n" +
+	"primaryForB\x14\n" +
 	"\x12_hold_new_variantsB\x12\n" +
 	"\x10_audit_per_batchB\x0e\n" +
 	"\f_last_resortB\x16\n" +
 	"\x14_upstream_timeout_msB\x11\n" +
-	"\x0f_cross_boundary\",\n" +
+	"\x0f_cross_boundaryB\f\n" +
+	"\n" +
+	"_plaintext\",\n" +
 	"\x10GetStatusRequest\x12\x18\n" +
-	"\aservice\x18\x01 \x01(\tR\aservice\"\xab\a\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\"\xe8\a\n" +
 	"\vStatusReply\x12/\n" +
 	"\x06config\x18\x01 \x01(\v2\x17.dona.v1.ConfigSnapshotR\x06config\x120\n" +
 	"\arollout\x18\x02 \x01(\v2\x16.dona.v1.RolloutStatusR\arollout\x12+\n" +
@@ -12748,10 +13024,32 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x10dormant_variants\x18\x0f \x03(\tR\x0fdormantVariants\x12N\n" +
 	"\x0evariant_images\x18\x10 \x03(\v2'.dona.v1.StatusReply.VariantImagesEntryR\rvariantImages\x12@\n" +
 	"\x12starting_endpoints\x18\x11 \x03(\v2\x11.dona.v1.EndpointR\x11startingEndpoints\x12.\n" +
-	"\x06health\x18\x12 \x01(\v2\x16.dona.v1.ServiceHealthR\x06health\x1a@\n" +
+	"\x06health\x18\x12 \x01(\v2\x16.dona.v1.ServiceHealthR\x06health\x12;\n" +
+	"\vconnections\x18\x13 \x01(\v2\x19.dona.v1.ConnectionStatusR\vconnections\x1a@\n" +
 	"\x12VariantImagesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9d\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x90\x04\n" +
+	"\x10ConnectionStatus\x12-\n" +
+	"\x12plaintext_accepted\x18\x01 \x01(\bR\x11plaintextAccepted\x12E\n" +
+	"\x11plaintext_callers\x18\x02 \x03(\v2\x18.dona.v1.PlaintextCallerR\x10plaintextCallers\x124\n" +
+	"\x16more_plaintext_callers\x18\x03 \x01(\bR\x14morePlaintextCallers\x12>\n" +
+	"\x11refused_endpoints\x18\x04 \x03(\v2\x11.dona.v1.EndpointR\x10refusedEndpoints\x12\\\n" +
+	"\x11exposed_addresses\x18\x05 \x03(\v2/.dona.v1.ConnectionStatus.ExposedAddressesEntryR\x10exposedAddresses\x12\x10\n" +
+	"\x03tcp\x18\x06 \x01(\bR\x03tcp\x12.\n" +
+	"\tprimaries\x18\a \x03(\v2\x10.dona.v1.PrimaryR\tprimaries\x12+\n" +
+	"\x11waiting_endpoints\x18\b \x03(\tR\x10waitingEndpoints\x1aC\n" +
+	"\x15ExposedAddressesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"r\n" +
+	"\x0fPlaintextCaller\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12)\n" +
+	"\x11last_seen_unix_ms\x18\x02 \x01(\x03R\x0elastSeenUnixMs\x12\x1a\n" +
+	"\bservices\x18\x03 \x03(\tR\bservices\"`\n" +
+	"\aPrimary\x12\x1a\n" +
+	"\bboundary\x18\x01 \x01(\tR\bboundary\x12\x1f\n" +
+	"\vendpoint_id\x18\x02 \x01(\tR\n" +
+	"endpointId\x12\x18\n" +
+	"\aproblem\x18\x03 \x01(\tR\aproblem\"\x9d\x02\n" +
 	"\rServiceHealth\x12\x18\n" +
 	"\asummary\x18\x01 \x01(\tR\asummary\x12\x18\n" +
 	"\afailing\x18\x02 \x01(\bR\afailing\x12\x16\n" +
@@ -12808,7 +13106,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fSTATE_AVAILABLE\x10\x01\x12\x11\n" +
 	"\rSTATE_SUSPECT\x10\x02\x12\x13\n" +
-	"\x0fSTATE_UNHEALTHY\x10\x03\"\xf2\x03\n" +
+	"\x0fSTATE_UNHEALTHY\x10\x03\"\xa3\x04\n" +
 	"\rServicePolicy\x126\n" +
 	"\tresidency\x18\x01 \x01(\v2\x18.dona.v1.ResidencyPolicyR\tresidency\x12\x1a\n" +
 	"\bstrategy\x18\x02 \x01(\tR\bstrategy\x12@\n" +
@@ -12821,7 +13119,10 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\treporters\x18\t \x03(\tR\treporters\x12.\n" +
 	"\x13upstream_timeout_ms\x18\n" +
 	" \x01(\rR\x11upstreamTimeoutMs\x12%\n" +
-	"\x0ecross_boundary\x18\v \x01(\bR\rcrossBoundary\"\xa3\x01\n" +
+	"\x0ecross_boundary\x18\v \x01(\bR\rcrossBoundary\x12!\n" +
+	"\tplaintext\x18\f \x01(\bH\x00R\tplaintext\x88\x01\x01B\f\n" +
+	"\n" +
+	"_plaintext\"\xa3\x01\n" +
 	"\rExposureCount\x12\x12\n" +
 	"\x04flag\x18\x01 \x01(\tR\x04flag\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12'\n" +
@@ -13102,7 +13403,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 25)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 112)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 116)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -13198,62 +13499,66 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(*SetServicePolicyRequest)(nil),      // 91: dona.v1.SetServicePolicyRequest
 	(*GetStatusRequest)(nil),             // 92: dona.v1.GetStatusRequest
 	(*StatusReply)(nil),                  // 93: dona.v1.StatusReply
-	(*ServiceHealth)(nil),                // 94: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 95: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 96: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 97: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 98: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 99: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 100: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 101: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 102: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 103: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 104: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 105: dona.v1.IngressRules
-	(*SharedService)(nil),                // 106: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 107: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 108: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 109: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 110: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 111: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 112: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 113: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 114: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 115: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 116: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 117: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 118: dona.v1.Comparison
-	(*SuspectedRoute)(nil),               // 119: dona.v1.SuspectedRoute
-	(*FailedRoute)(nil),                  // 120: dona.v1.FailedRoute
-	(*ComparedTraffic)(nil),              // 121: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 122: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 123: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 124: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 125: dona.v1.CallSample
-	(*ShapeChange)(nil),                  // 126: dona.v1.ShapeChange
-	(*ShapeObservation)(nil),             // 127: dona.v1.ShapeObservation
-	nil,                                  // 128: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 129: dona.v1.Boundaries.ByRegionEntry
-	(*ReleaseSummary_Evidence)(nil),      // 130: dona.v1.ReleaseSummary.Evidence
-	(*ReleaseSummary_Action)(nil),        // 131: dona.v1.ReleaseSummary.Action
-	nil,                                  // 132: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 133: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 134: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 135: dona.v1.Release.ConfigEntry
-	nil,                                  // 136: dona.v1.StatusReply.VariantImagesEntry
-	(*Plan)(nil),                         // 137: dona.v1.Plan
-	(*fieldmaskpb.FieldMask)(nil),        // 138: google.protobuf.FieldMask
-	(*structpb.Struct)(nil),              // 139: google.protobuf.Struct
+	(*ConnectionStatus)(nil),             // 94: dona.v1.ConnectionStatus
+	(*PlaintextCaller)(nil),              // 95: dona.v1.PlaintextCaller
+	(*Primary)(nil),                      // 96: dona.v1.Primary
+	(*ServiceHealth)(nil),                // 97: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 98: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 99: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 100: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 101: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 102: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 103: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 104: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 105: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 106: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 107: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 108: dona.v1.IngressRules
+	(*SharedService)(nil),                // 109: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 110: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 111: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 112: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 113: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 114: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 115: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 116: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 117: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 118: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 119: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 120: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 121: dona.v1.Comparison
+	(*SuspectedRoute)(nil),               // 122: dona.v1.SuspectedRoute
+	(*FailedRoute)(nil),                  // 123: dona.v1.FailedRoute
+	(*ComparedTraffic)(nil),              // 124: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 125: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 126: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 127: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 128: dona.v1.CallSample
+	(*ShapeChange)(nil),                  // 129: dona.v1.ShapeChange
+	(*ShapeObservation)(nil),             // 130: dona.v1.ShapeObservation
+	nil,                                  // 131: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 132: dona.v1.Boundaries.ByRegionEntry
+	(*ReleaseSummary_Evidence)(nil),      // 133: dona.v1.ReleaseSummary.Evidence
+	(*ReleaseSummary_Action)(nil),        // 134: dona.v1.ReleaseSummary.Action
+	nil,                                  // 135: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 136: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 137: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 138: dona.v1.Release.ConfigEntry
+	nil,                                  // 139: dona.v1.StatusReply.VariantImagesEntry
+	nil,                                  // 140: dona.v1.ConnectionStatus.ExposedAddressesEntry
+	(*Plan)(nil),                         // 141: dona.v1.Plan
+	(*fieldmaskpb.FieldMask)(nil),        // 142: google.protobuf.FieldMask
+	(*structpb.Struct)(nil),              // 143: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	128, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	131, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
 	27,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
 	28,  // 2: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
 	39,  // 3: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
 	40,  // 4: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
 	45,  // 5: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
 	44,  // 6: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	137, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	141, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	5,   // 8: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	6,   // 9: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
 	37,  // 10: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
@@ -13262,7 +13567,7 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	55,  // 13: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
 	35,  // 14: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
 	34,  // 15: dona.v1.ConfigSnapshot.connection:type_name -> dona.v1.ConnectionRules
-	129, // 16: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
+	132, // 16: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
 	38,  // 17: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
 	40,  // 18: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
 	39,  // 19: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
@@ -13298,15 +13603,15 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	61,  // 49: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
 	61,  // 50: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
 	63,  // 51: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	125, // 52: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	128, // 52: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
 	1,   // 53: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
 	11,  // 54: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
 	74,  // 55: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
 	73,  // 56: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
 	41,  // 57: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
 	72,  // 58: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
-	138, // 59: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
-	139, // 60: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	142, // 59: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
+	143, // 60: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
 	12,  // 61: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
 	13,  // 62: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
 	14,  // 63: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
@@ -13320,127 +13625,132 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	76,  // 71: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
 	76,  // 72: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
 	17,  // 73: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
-	130, // 74: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
-	131, // 75: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
+	133, // 74: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
+	134, // 75: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
 	19,  // 76: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
 	2,   // 77: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
 	20,  // 78: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
-	132, // 79: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	133, // 80: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	134, // 81: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	135, // 82: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	135, // 79: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	136, // 80: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	137, // 81: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	138, // 82: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
 	21,  // 83: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
 	71,  // 84: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
 	21,  // 85: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
 	22,  // 86: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
 	44,  // 87: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	139, // 88: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	139, // 89: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	143, // 88: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	143, // 89: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
 	33,  // 90: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
 	77,  // 91: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
 	82,  // 92: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
 	88,  // 93: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	102, // 94: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	103, // 95: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	106, // 96: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	101, // 97: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	100, // 98: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	98,  // 99: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	136, // 100: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	105, // 94: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	106, // 95: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	109, // 96: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	104, // 97: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	103, // 98: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	101, // 99: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	139, // 100: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
 	39,  // 101: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	94,  // 102: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	95,  // 103: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	96,  // 104: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	97,  // 105: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	99,  // 106: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	23,  // 107: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	44,  // 108: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	139, // 109: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	139, // 110: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 111: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	69,  // 112: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	103, // 113: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	84,  // 114: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	86,  // 115: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	121, // 116: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	121, // 117: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	121, // 118: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	121, // 119: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	121, // 120: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	121, // 121: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	121, // 122: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	61,  // 123: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	120, // 124: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	119, // 125: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
-	28,  // 126: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
-	121, // 127: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
-	126, // 128: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
-	4,   // 129: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	123, // 130: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	123, // 131: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	122, // 132: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	123, // 133: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	123, // 134: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	124, // 135: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	4,   // 136: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	3,   // 137: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
-	127, // 138: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
-	126, // 139: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
-	24,  // 140: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
-	18,  // 141: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
-	26,  // 142: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	32,  // 143: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	53,  // 144: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	104, // 145: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	29,  // 146: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	51,  // 147: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	71,  // 148: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	75,  // 149: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	42,  // 150: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	83,  // 151: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	85,  // 152: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	87,  // 153: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	89,  // 154: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	90,  // 155: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	91,  // 156: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	92,  // 157: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	92,  // 158: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	114, // 159: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	107, // 160: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	109, // 161: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	111, // 162: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	112, // 163: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	113, // 164: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	116, // 165: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	31,  // 166: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	33,  // 167: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	70,  // 168: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	105, // 169: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	30,  // 170: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	25,  // 171: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	25,  // 172: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	77,  // 173: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	25,  // 174: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	84,  // 175: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	86,  // 176: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	88,  // 177: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	25,  // 178: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	25,  // 179: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	25,  // 180: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	93,  // 181: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	93,  // 182: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	115, // 183: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	108, // 184: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	110, // 185: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	25,  // 186: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	25,  // 187: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	25,  // 188: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	117, // 189: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	166, // [166:190] is the sub-list for method output_type
-	142, // [142:166] is the sub-list for method input_type
-	142, // [142:142] is the sub-list for extension type_name
-	142, // [142:142] is the sub-list for extension extendee
-	0,   // [0:142] is the sub-list for field type_name
+	97,  // 102: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	94,  // 103: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
+	95,  // 104: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
+	39,  // 105: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
+	140, // 106: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
+	96,  // 107: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
+	98,  // 108: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	99,  // 109: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	100, // 110: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	102, // 111: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	23,  // 112: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	44,  // 113: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	143, // 114: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	143, // 115: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 116: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	69,  // 117: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	106, // 118: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	84,  // 119: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	86,  // 120: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	124, // 121: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	124, // 122: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	124, // 123: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	124, // 124: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	124, // 125: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	124, // 126: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	124, // 127: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	61,  // 128: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	123, // 129: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	122, // 130: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	28,  // 131: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
+	124, // 132: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
+	129, // 133: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
+	4,   // 134: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	126, // 135: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	126, // 136: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	125, // 137: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	126, // 138: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	126, // 139: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	127, // 140: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	4,   // 141: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	3,   // 142: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
+	130, // 143: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
+	129, // 144: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
+	24,  // 145: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
+	18,  // 146: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
+	26,  // 147: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	32,  // 148: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	53,  // 149: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	107, // 150: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	29,  // 151: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	51,  // 152: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	71,  // 153: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	75,  // 154: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	42,  // 155: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	83,  // 156: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	85,  // 157: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	87,  // 158: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	89,  // 159: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	90,  // 160: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	91,  // 161: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	92,  // 162: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	92,  // 163: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	117, // 164: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	110, // 165: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	112, // 166: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	114, // 167: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	115, // 168: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	116, // 169: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	119, // 170: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	31,  // 171: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	33,  // 172: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	70,  // 173: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	108, // 174: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	30,  // 175: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	25,  // 176: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	25,  // 177: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	77,  // 178: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	25,  // 179: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	84,  // 180: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	86,  // 181: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	88,  // 182: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	25,  // 183: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	25,  // 184: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	25,  // 185: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	93,  // 186: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	93,  // 187: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	118, // 188: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	111, // 189: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	113, // 190: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	25,  // 191: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	25,  // 192: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	25,  // 193: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	120, // 194: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	171, // [171:195] is the sub-list for method output_type
+	147, // [147:171] is the sub-list for method input_type
+	147, // [147:147] is the sub-list for extension type_name
+	147, // [147:147] is the sub-list for extension extendee
+	0,   // [0:147] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -13460,13 +13770,14 @@ func file_dona_v1_control_proto_init() {
 	file_dona_v1_control_proto_msgTypes[46].OneofWrappers = []any{}
 	file_dona_v1_control_proto_msgTypes[62].OneofWrappers = []any{}
 	file_dona_v1_control_proto_msgTypes[66].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[78].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
 			NumEnums:      25,
-			NumMessages:   112,
+			NumMessages:   116,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

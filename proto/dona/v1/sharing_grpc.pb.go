@@ -29,7 +29,8 @@ const (
 // Gives a service's servers the rules with which they authorize their callers.
 type SharingClient interface {
 	// Streams the callers that a service admits: the full list first, and again whenever its
-	// sharing rule or a revocation changes it. The service does not have to exist.
+	// sharing rule, its plaintext setting, its probe or a revocation changes it.
+	// The service does not have to exist.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: the name is invalid.
@@ -75,7 +76,8 @@ type Sharing_WatchCallersClient = grpc.ServerStreamingClient[CallerList]
 // Gives a service's servers the rules with which they authorize their callers.
 type SharingServer interface {
 	// Streams the callers that a service admits: the full list first, and again whenever its
-	// sharing rule or a revocation changes it. The service does not have to exist.
+	// sharing rule, its plaintext setting, its probe or a revocation changes it.
+	// The service does not have to exist.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: the name is invalid.

@@ -74,7 +74,7 @@ func (x VariantRecord_Stage) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use VariantRecord_Stage.Descriptor instead.
 func (VariantRecord_Stage) EnumDescriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{19, 0}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{24, 0}
 }
 
 // svc/<service>/head. Rewritten by every commit that changes what shapes the
@@ -91,6 +91,7 @@ type ServiceHead struct {
 	Configured     bool                   `protobuf:"varint,8,opt,name=configured,proto3" json:"configured,omitempty"`                                 // a flag, policy, sharing rule or rollout names it: it stays in the list
 	DeletedMs      int64                  `protobuf:"varint,9,opt,name=deleted_ms,json=deletedMs,proto3" json:"deleted_ms,omitempty"`                  // set in the tombstone of a deleted service; index services/deleted
 	CookieKey      []byte                 `protobuf:"bytes,10,opt,name=cookie_key,json=cookieKey,proto3" json:"cookie_key,omitempty"`                  // see ConfigSnapshot.cookie_key; created by the first write that finds none
+	NeverServed    bool                   `protobuf:"varint,11,opt,name=never_served,json=neverServed,proto3" json:"never_served,omitempty"`           // it has had endpoints, but none of them was ever eligible
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -193,6 +194,13 @@ func (x *ServiceHead) GetCookieKey() []byte {
 		return x.CookieKey
 	}
 	return nil
+}
+
+func (x *ServiceHead) GetNeverServed() bool {
+	if x != nil {
+		return x.NeverServed
+	}
+	return false
 }
 
 // services: how many there are. Index services, score 0: their names.
@@ -660,11 +668,13 @@ type EndpointState struct {
 	Failure      string                 `protobuf:"bytes,13,opt,name=failure,proto3" json:"failure,omitempty"`                      // why it has failed or, if it only drains, why it is not healthy yet
 	Misplaced    bool                   `protobuf:"varint,14,opt,name=misplaced,proto3" json:"misplaced,omitempty"`                 // its address lies only in other regions' networks, so the head does not count it as live
 	// Snapshots with a higher version have this registration. If it is absent, it is estimated.
-	AfterVersion   *uint64 `protobuf:"varint,15,opt,name=after_version,json=afterVersion,proto3,oneof" json:"after_version,omitempty"`
-	Tcp            bool    `protobuf:"varint,16,opt,name=tcp,proto3" json:"tcp,omitempty"`
-	ExposedAddress string  `protobuf:"bytes,17,opt,name=exposed_address,json=exposedAddress,proto3" json:"exposed_address,omitempty"` // where the application is reachable without mTLS
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	AfterVersion    *uint64 `protobuf:"varint,15,opt,name=after_version,json=afterVersion,proto3,oneof" json:"after_version,omitempty"`
+	Tcp             bool    `protobuf:"varint,16,opt,name=tcp,proto3" json:"tcp,omitempty"`
+	ExposedAddress  string  `protobuf:"bytes,17,opt,name=exposed_address,json=exposedAddress,proto3" json:"exposed_address,omitempty"` // where the application is reachable without mTLS
+	AllowsPlaintext bool    `protobuf:"varint,18,opt,name=allows_plaintext,json=allowsPlaintext,proto3" json:"allows_plaintext,omitempty"`
+	LacksMtls       bool    `protobuf:"varint,19,opt,name=lacks_mtls,json=lacksMtls,proto3" json:"lacks_mtls,omitempty"` // its service forbids plaintext, so the head does not count it as live
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *EndpointState) Reset() {
@@ -816,6 +826,300 @@ func (x *EndpointState) GetExposedAddress() string {
 	return ""
 }
 
+func (x *EndpointState) GetAllowsPlaintext() bool {
+	if x != nil {
+		return x.AllowsPlaintext
+	}
+	return false
+}
+
+func (x *EndpointState) GetLacksMtls() bool {
+	if x != nil {
+		return x.LacksMtls
+	}
+	return false
+}
+
+// shared/<service>/connections: absent until a service has mTLS, TCP or a plaintext setting.
+type Connections struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Plaintext     *PlaintextRule         `protobuf:"bytes,2,opt,name=plaintext,proto3" json:"plaintext,omitempty"`
+	Tcp           *TcpRule               `protobuf:"bytes,3,opt,name=tcp,proto3" json:"tcp,omitempty"` // set for a TCP service
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Connections) Reset() {
+	*x = Connections{}
+	mi := &file_state_v1_service_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Connections) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Connections) ProtoMessage() {}
+
+func (x *Connections) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Connections.ProtoReflect.Descriptor instead.
+func (*Connections) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Connections) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *Connections) GetPlaintext() *PlaintextRule {
+	if x != nil {
+		return x.Plaintext
+	}
+	return nil
+}
+
+func (x *Connections) GetTcp() *TcpRule {
+	if x != nil {
+		return x.Tcp
+	}
+	return nil
+}
+
+type PlaintextRule struct {
+	state         protoimpl.MessageState  `protogen:"open.v1"`
+	State         v1.CallerList_Plaintext `protobuf:"varint,1,opt,name=state,proto3,enum=dona.v1.CallerList_Plaintext" json:"state,omitempty"`
+	ByAdmin       bool                    `protobuf:"varint,2,opt,name=by_admin,json=byAdmin,proto3" json:"by_admin,omitempty"` // otherwise the first endpoint with mTLS decided it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PlaintextRule) Reset() {
+	*x = PlaintextRule{}
+	mi := &file_state_v1_service_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlaintextRule) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlaintextRule) ProtoMessage() {}
+
+func (x *PlaintextRule) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlaintextRule.ProtoReflect.Descriptor instead.
+func (*PlaintextRule) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *PlaintextRule) GetState() v1.CallerList_Plaintext {
+	if x != nil {
+		return x.State
+	}
+	return v1.CallerList_Plaintext(0)
+}
+
+func (x *PlaintextRule) GetByAdmin() bool {
+	if x != nil {
+		return x.ByAdmin
+	}
+	return false
+}
+
+// Which endpoint the callers of a TCP service use.
+type TcpRule struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// By the callers' region. The key "" stands for the regions without an entry.
+	Primaries     map[string]*PrimaryEndpoint `protobuf:"bytes,1,rep,name=primaries,proto3" json:"primaries,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Manual        bool                        `protobuf:"varint,2,opt,name=manual,proto3" json:"manual,omitempty"`   // it is not known which endpoints have served, so only an operator chooses a primary
+	Enabled       bool                        `protobuf:"varint,3,opt,name=enabled,proto3" json:"enabled,omitempty"` // always true, so that the rule's encoding is never empty
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TcpRule) Reset() {
+	*x = TcpRule{}
+	mi := &file_state_v1_service_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TcpRule) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TcpRule) ProtoMessage() {}
+
+func (x *TcpRule) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TcpRule.ProtoReflect.Descriptor instead.
+func (*TcpRule) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *TcpRule) GetPrimaries() map[string]*PrimaryEndpoint {
+	if x != nil {
+		return x.Primaries
+	}
+	return nil
+}
+
+func (x *TcpRule) GetManual() bool {
+	if x != nil {
+		return x.Manual
+	}
+	return false
+}
+
+func (x *TcpRule) GetEnabled() bool {
+	if x != nil {
+		return x.Enabled
+	}
+	return false
+}
+
+type PrimaryEndpoint struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Region        string                 `protobuf:"bytes,2,opt,name=region,proto3" json:"region,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PrimaryEndpoint) Reset() {
+	*x = PrimaryEndpoint{}
+	mi := &file_state_v1_service_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PrimaryEndpoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PrimaryEndpoint) ProtoMessage() {}
+
+func (x *PrimaryEndpoint) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PrimaryEndpoint.ProtoReflect.Descriptor instead.
+func (*PrimaryEndpoint) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *PrimaryEndpoint) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *PrimaryEndpoint) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+// svc/<service>/plaintext: the callers that endpoints with mTLS have served without it. Best-effort.
+type PlaintextCallers struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SeenMs        map[string]int64       `protobuf:"bytes,1,rep,name=seen_ms,json=seenMs,proto3" json:"seen_ms,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by IP address; store clock
+	FullMs        int64                  `protobuf:"varint,2,opt,name=full_ms,json=fullMs,proto3" json:"full_ms,omitempty"`                                                                           // when an address was last left out
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PlaintextCallers) Reset() {
+	*x = PlaintextCallers{}
+	mi := &file_state_v1_service_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlaintextCallers) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlaintextCallers) ProtoMessage() {}
+
+func (x *PlaintextCallers) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlaintextCallers.ProtoReflect.Descriptor instead.
+func (*PlaintextCallers) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *PlaintextCallers) GetSeenMs() map[string]int64 {
+	if x != nil {
+		return x.SeenMs
+	}
+	return nil
+}
+
+func (x *PlaintextCallers) GetFullMs() int64 {
+	if x != nil {
+		return x.FullMs
+	}
+	return 0
+}
+
 // svc/<service>/lastresort. Best-effort.
 type LastResortState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -828,7 +1132,7 @@ type LastResortState struct {
 
 func (x *LastResortState) Reset() {
 	*x = LastResortState{}
-	mi := &file_state_v1_service_proto_msgTypes[8]
+	mi := &file_state_v1_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -840,7 +1144,7 @@ func (x *LastResortState) String() string {
 func (*LastResortState) ProtoMessage() {}
 
 func (x *LastResortState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[8]
+	mi := &file_state_v1_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -853,7 +1157,7 @@ func (x *LastResortState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastResortState.ProtoReflect.Descriptor instead.
 func (*LastResortState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{8}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LastResortState) GetSilent() []*SilentEndpoint {
@@ -891,7 +1195,7 @@ type SilentEndpoint struct {
 
 func (x *SilentEndpoint) Reset() {
 	*x = SilentEndpoint{}
-	mi := &file_state_v1_service_proto_msgTypes[9]
+	mi := &file_state_v1_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -903,7 +1207,7 @@ func (x *SilentEndpoint) String() string {
 func (*SilentEndpoint) ProtoMessage() {}
 
 func (x *SilentEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[9]
+	mi := &file_state_v1_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -916,7 +1220,7 @@ func (x *SilentEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SilentEndpoint.ProtoReflect.Descriptor instead.
 func (*SilentEndpoint) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{9}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SilentEndpoint) GetEndpoint() *v1.Endpoint {
@@ -966,7 +1270,7 @@ type AddressOwner struct {
 
 func (x *AddressOwner) Reset() {
 	*x = AddressOwner{}
-	mi := &file_state_v1_service_proto_msgTypes[10]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -978,7 +1282,7 @@ func (x *AddressOwner) String() string {
 func (*AddressOwner) ProtoMessage() {}
 
 func (x *AddressOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[10]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -991,7 +1295,7 @@ func (x *AddressOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressOwner.ProtoReflect.Descriptor instead.
 func (*AddressOwner) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{10}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *AddressOwner) GetService() string {
@@ -1021,7 +1325,7 @@ type SyncSource struct {
 
 func (x *SyncSource) Reset() {
 	*x = SyncSource{}
-	mi := &file_state_v1_service_proto_msgTypes[11]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1033,7 +1337,7 @@ func (x *SyncSource) String() string {
 func (*SyncSource) ProtoMessage() {}
 
 func (x *SyncSource) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[11]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1046,7 +1350,7 @@ func (x *SyncSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncSource.ProtoReflect.Descriptor instead.
 func (*SyncSource) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{11}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SyncSource) GetSyncId() uint64 {
@@ -1089,7 +1393,7 @@ type Crashes struct {
 
 func (x *Crashes) Reset() {
 	*x = Crashes{}
-	mi := &file_state_v1_service_proto_msgTypes[12]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1101,7 +1405,7 @@ func (x *Crashes) String() string {
 func (*Crashes) ProtoMessage() {}
 
 func (x *Crashes) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[12]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1114,7 +1418,7 @@ func (x *Crashes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crashes.ProtoReflect.Descriptor instead.
 func (*Crashes) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{12}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Crashes) GetCrashes() []*Crash {
@@ -1151,7 +1455,7 @@ type Crash struct {
 
 func (x *Crash) Reset() {
 	*x = Crash{}
-	mi := &file_state_v1_service_proto_msgTypes[13]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1163,7 +1467,7 @@ func (x *Crash) String() string {
 func (*Crash) ProtoMessage() {}
 
 func (x *Crash) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[13]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1176,7 +1480,7 @@ func (x *Crash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crash.ProtoReflect.Descriptor instead.
 func (*Crash) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{13}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Crash) GetEndpointId() string {
@@ -1235,7 +1539,7 @@ type VariantHistory struct {
 
 func (x *VariantHistory) Reset() {
 	*x = VariantHistory{}
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1247,7 +1551,7 @@ func (x *VariantHistory) String() string {
 func (*VariantHistory) ProtoMessage() {}
 
 func (x *VariantHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1260,7 +1564,7 @@ func (x *VariantHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantHistory.ProtoReflect.Descriptor instead.
 func (*VariantHistory) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *VariantHistory) GetVariants() []*VariantRecord {
@@ -1352,7 +1656,7 @@ type RecordedPromotion struct {
 
 func (x *RecordedPromotion) Reset() {
 	*x = RecordedPromotion{}
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1364,7 +1668,7 @@ func (x *RecordedPromotion) String() string {
 func (*RecordedPromotion) ProtoMessage() {}
 
 func (x *RecordedPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1377,7 +1681,7 @@ func (x *RecordedPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedPromotion.ProtoReflect.Descriptor instead.
 func (*RecordedPromotion) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RecordedPromotion) GetRolloutId() string {
@@ -1418,7 +1722,7 @@ type PromotionWatch struct {
 
 func (x *PromotionWatch) Reset() {
 	*x = PromotionWatch{}
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1430,7 +1734,7 @@ func (x *PromotionWatch) String() string {
 func (*PromotionWatch) ProtoMessage() {}
 
 func (x *PromotionWatch) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1443,7 +1747,7 @@ func (x *PromotionWatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotionWatch.ProtoReflect.Descriptor instead.
 func (*PromotionWatch) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PromotionWatch) GetRolloutId() string {
@@ -1516,7 +1820,7 @@ type WatchedCheck struct {
 
 func (x *WatchedCheck) Reset() {
 	*x = WatchedCheck{}
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1528,7 +1832,7 @@ func (x *WatchedCheck) String() string {
 func (*WatchedCheck) ProtoMessage() {}
 
 func (x *WatchedCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1541,7 +1845,7 @@ func (x *WatchedCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchedCheck.ProtoReflect.Descriptor instead.
 func (*WatchedCheck) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *WatchedCheck) GetQuery() uint32 {
@@ -1655,7 +1959,7 @@ type Bake struct {
 
 func (x *Bake) Reset() {
 	*x = Bake{}
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1667,7 +1971,7 @@ func (x *Bake) String() string {
 func (*Bake) ProtoMessage() {}
 
 func (x *Bake) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1680,7 +1984,7 @@ func (x *Bake) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bake.ProtoReflect.Descriptor instead.
 func (*Bake) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Bake) GetSettings() *v1.BakeSettings {
@@ -1793,7 +2097,7 @@ type VariantRecord struct {
 
 func (x *VariantRecord) Reset() {
 	*x = VariantRecord{}
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1805,7 +2109,7 @@ func (x *VariantRecord) String() string {
 func (*VariantRecord) ProtoMessage() {}
 
 func (x *VariantRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1818,7 +2122,7 @@ func (x *VariantRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantRecord.ProtoReflect.Descriptor instead.
 func (*VariantRecord) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *VariantRecord) GetVariant() string {
@@ -2015,7 +2319,7 @@ type FailureRates struct {
 
 func (x *FailureRates) Reset() {
 	*x = FailureRates{}
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2027,7 +2331,7 @@ func (x *FailureRates) String() string {
 func (*FailureRates) ProtoMessage() {}
 
 func (x *FailureRates) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2040,7 +2344,7 @@ func (x *FailureRates) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureRates.ProtoReflect.Descriptor instead.
 func (*FailureRates) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *FailureRates) GetOldFailed() uint64 {
@@ -2120,7 +2424,7 @@ type FlagState struct {
 
 func (x *FlagState) Reset() {
 	*x = FlagState{}
-	mi := &file_state_v1_service_proto_msgTypes[21]
+	mi := &file_state_v1_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2132,7 +2436,7 @@ func (x *FlagState) String() string {
 func (*FlagState) ProtoMessage() {}
 
 func (x *FlagState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[21]
+	mi := &file_state_v1_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2145,7 +2449,7 @@ func (x *FlagState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagState.ProtoReflect.Descriptor instead.
 func (*FlagState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{21}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *FlagState) GetRule() *v1.FlagRule {
@@ -2200,7 +2504,7 @@ type FlagChangeRecord struct {
 
 func (x *FlagChangeRecord) Reset() {
 	*x = FlagChangeRecord{}
-	mi := &file_state_v1_service_proto_msgTypes[22]
+	mi := &file_state_v1_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2212,7 +2516,7 @@ func (x *FlagChangeRecord) String() string {
 func (*FlagChangeRecord) ProtoMessage() {}
 
 func (x *FlagChangeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[22]
+	mi := &file_state_v1_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2225,7 +2529,7 @@ func (x *FlagChangeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagChangeRecord.ProtoReflect.Descriptor instead.
 func (*FlagChangeRecord) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{22}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *FlagChangeRecord) GetNumber() uint64 {
@@ -2292,7 +2596,7 @@ type FlagDefinition struct {
 
 func (x *FlagDefinition) Reset() {
 	*x = FlagDefinition{}
-	mi := &file_state_v1_service_proto_msgTypes[23]
+	mi := &file_state_v1_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2304,7 +2608,7 @@ func (x *FlagDefinition) String() string {
 func (*FlagDefinition) ProtoMessage() {}
 
 func (x *FlagDefinition) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[23]
+	mi := &file_state_v1_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2317,7 +2621,7 @@ func (x *FlagDefinition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagDefinition.ProtoReflect.Descriptor instead.
 func (*FlagDefinition) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{23}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *FlagDefinition) GetScalars() *v1.FlagRule {
@@ -2361,7 +2665,7 @@ type Weights struct {
 
 func (x *Weights) Reset() {
 	*x = Weights{}
-	mi := &file_state_v1_service_proto_msgTypes[24]
+	mi := &file_state_v1_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2373,7 +2677,7 @@ func (x *Weights) String() string {
 func (*Weights) ProtoMessage() {}
 
 func (x *Weights) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[24]
+	mi := &file_state_v1_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2386,7 +2690,7 @@ func (x *Weights) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Weights.ProtoReflect.Descriptor instead.
 func (*Weights) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{24}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Weights) GetWeights() []*v1.VariantWeight {
@@ -2427,7 +2731,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_state_v1_service_proto_msgTypes[25]
+	mi := &file_state_v1_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2439,7 +2743,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[25]
+	mi := &file_state_v1_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2452,7 +2756,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{25}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Quarantine) GetVariants() []*QuarantinedVariant {
@@ -2474,7 +2778,7 @@ type QuarantinedVariant struct {
 
 func (x *QuarantinedVariant) Reset() {
 	*x = QuarantinedVariant{}
-	mi := &file_state_v1_service_proto_msgTypes[26]
+	mi := &file_state_v1_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2486,7 +2790,7 @@ func (x *QuarantinedVariant) String() string {
 func (*QuarantinedVariant) ProtoMessage() {}
 
 func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[26]
+	mi := &file_state_v1_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2499,7 +2803,7 @@ func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuarantinedVariant.ProtoReflect.Descriptor instead.
 func (*QuarantinedVariant) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{26}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *QuarantinedVariant) GetVariant() string {
@@ -2545,7 +2849,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_state_v1_service_proto_msgTypes[27]
+	mi := &file_state_v1_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2557,7 +2861,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[27]
+	mi := &file_state_v1_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2570,7 +2874,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{27}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Policy) GetPolicy() *v1.ServicePolicy {
@@ -2620,7 +2924,7 @@ type PlanState struct {
 
 func (x *PlanState) Reset() {
 	*x = PlanState{}
-	mi := &file_state_v1_service_proto_msgTypes[28]
+	mi := &file_state_v1_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2632,7 +2936,7 @@ func (x *PlanState) String() string {
 func (*PlanState) ProtoMessage() {}
 
 func (x *PlanState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[28]
+	mi := &file_state_v1_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2645,7 +2949,7 @@ func (x *PlanState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanState.ProtoReflect.Descriptor instead.
 func (*PlanState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{28}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PlanState) GetPlan() *v1.Plan {
@@ -2684,7 +2988,7 @@ type Planning struct {
 
 func (x *Planning) Reset() {
 	*x = Planning{}
-	mi := &file_state_v1_service_proto_msgTypes[29]
+	mi := &file_state_v1_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2696,7 +3000,7 @@ func (x *Planning) String() string {
 func (*Planning) ProtoMessage() {}
 
 func (x *Planning) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[29]
+	mi := &file_state_v1_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2709,7 +3013,7 @@ func (x *Planning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Planning.ProtoReflect.Descriptor instead.
 func (*Planning) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{29}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Planning) GetHost() string {
@@ -2760,7 +3064,7 @@ type CallerLog struct {
 
 func (x *CallerLog) Reset() {
 	*x = CallerLog{}
-	mi := &file_state_v1_service_proto_msgTypes[30]
+	mi := &file_state_v1_service_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2772,7 +3076,7 @@ func (x *CallerLog) String() string {
 func (*CallerLog) ProtoMessage() {}
 
 func (x *CallerLog) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[30]
+	mi := &file_state_v1_service_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2785,7 +3089,7 @@ func (x *CallerLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerLog.ProtoReflect.Descriptor instead.
 func (*CallerLog) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{30}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CallerLog) GetCallers() []*v1.CallerStatus {
@@ -2827,7 +3131,7 @@ type Watchers struct {
 
 func (x *Watchers) Reset() {
 	*x = Watchers{}
-	mi := &file_state_v1_service_proto_msgTypes[31]
+	mi := &file_state_v1_service_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2839,7 +3143,7 @@ func (x *Watchers) String() string {
 func (*Watchers) ProtoMessage() {}
 
 func (x *Watchers) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[31]
+	mi := &file_state_v1_service_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2852,7 +3156,7 @@ func (x *Watchers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watchers.ProtoReflect.Descriptor instead.
 func (*Watchers) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{31}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Watchers) GetGroups() []*WatcherGroup {
@@ -2881,7 +3185,7 @@ type WatcherGroup struct {
 
 func (x *WatcherGroup) Reset() {
 	*x = WatcherGroup{}
-	mi := &file_state_v1_service_proto_msgTypes[32]
+	mi := &file_state_v1_service_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2893,7 +3197,7 @@ func (x *WatcherGroup) String() string {
 func (*WatcherGroup) ProtoMessage() {}
 
 func (x *WatcherGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[32]
+	mi := &file_state_v1_service_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2906,7 +3210,7 @@ func (x *WatcherGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherGroup.ProtoReflect.Descriptor instead.
 func (*WatcherGroup) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{32}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *WatcherGroup) GetHost() string {
@@ -2983,7 +3287,7 @@ var File_state_v1_service_proto protoreflect.FileDescriptor
 
 const file_state_v1_service_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/service.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x12dona/v1/plan.proto\x1a\x12dona/v1/sync.proto\x1a\x15dona/v1/variant.proto\x1a\x17state/v1/delivery.proto\x1a\x17state/v1/outcomes.proto\x1a\x16state/v1/rollout.proto\"\xcd\x02\n" +
+	"\x16state/v1/service.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x12dona/v1/plan.proto\x1a\x15dona/v1/sharing.proto\x1a\x12dona/v1/sync.proto\x1a\x15dona/v1/variant.proto\x1a\x17state/v1/delivery.proto\x1a\x17state/v1/outcomes.proto\x1a\x16state/v1/rollout.proto\"\xf0\x02\n" +
 	"\vServiceHead\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1d\n" +
 	"\n" +
@@ -3000,7 +3304,8 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"deleted_ms\x18\t \x01(\x03R\tdeletedMs\x12\x1d\n" +
 	"\n" +
 	"cookie_key\x18\n" +
-	" \x01(\fR\tcookieKey\"#\n" +
+	" \x01(\fR\tcookieKey\x12!\n" +
+	"\fnever_served\x18\v \x01(\bR\vneverServed\"#\n" +
 	"\vServiceList\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\"\x92\x01\n" +
 	"\rEndpointCalls\x12\x12\n" +
@@ -3036,7 +3341,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x12\n" +
 	"\x04live\x18\x03 \x01(\rR\x04live\x12$\n" +
 	"\x0eempty_since_ms\x18\x04 \x01(\x03R\femptySinceMs\x12#\n" +
-	"\rbeside_others\x18\x05 \x01(\bR\fbesideOthers\"\xfe\x04\n" +
+	"\rbeside_others\x18\x05 \x01(\bR\fbesideOthers\"\xc8\x05\n" +
 	"\rEndpointState\x12-\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12;\n" +
 	"\x06labels\x18\x02 \x03(\v2#.state.v1.EndpointState.LabelsEntryR\x06labels\x12\x1a\n" +
@@ -3059,11 +3364,37 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\tmisplaced\x18\x0e \x01(\bR\tmisplaced\x12(\n" +
 	"\rafter_version\x18\x0f \x01(\x04H\x00R\fafterVersion\x88\x01\x01\x12\x10\n" +
 	"\x03tcp\x18\x10 \x01(\bR\x03tcp\x12'\n" +
-	"\x0fexposed_address\x18\x11 \x01(\tR\x0eexposedAddress\x1a9\n" +
+	"\x0fexposed_address\x18\x11 \x01(\tR\x0eexposedAddress\x12)\n" +
+	"\x10allows_plaintext\x18\x12 \x01(\bR\x0fallowsPlaintext\x12\x1d\n" +
+	"\n" +
+	"lacks_mtls\x18\x13 \x01(\bR\tlacksMtls\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x10\n" +
-	"\x0e_after_version\"\xdf\x01\n" +
+	"\x0e_after_version\"\x83\x01\n" +
+	"\vConnections\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x125\n" +
+	"\tplaintext\x18\x02 \x01(\v2\x17.state.v1.PlaintextRuleR\tplaintext\x12#\n" +
+	"\x03tcp\x18\x03 \x01(\v2\x11.state.v1.TcpRuleR\x03tcp\"_\n" +
+	"\rPlaintextRule\x123\n" +
+	"\x05state\x18\x01 \x01(\x0e2\x1d.dona.v1.CallerList.PlaintextR\x05state\x12\x19\n" +
+	"\bby_admin\x18\x02 \x01(\bR\abyAdmin\"\xd4\x01\n" +
+	"\aTcpRule\x12>\n" +
+	"\tprimaries\x18\x01 \x03(\v2 .state.v1.TcpRule.PrimariesEntryR\tprimaries\x12\x16\n" +
+	"\x06manual\x18\x02 \x01(\bR\x06manual\x12\x18\n" +
+	"\aenabled\x18\x03 \x01(\bR\aenabled\x1aW\n" +
+	"\x0ePrimariesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
+	"\x05value\x18\x02 \x01(\v2\x19.state.v1.PrimaryEndpointR\x05value:\x028\x01\"9\n" +
+	"\x0fPrimaryEndpoint\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
+	"\x06region\x18\x02 \x01(\tR\x06region\"\xa7\x01\n" +
+	"\x10PlaintextCallers\x12?\n" +
+	"\aseen_ms\x18\x01 \x03(\v2&.state.v1.PlaintextCallers.SeenMsEntryR\x06seenMs\x12\x17\n" +
+	"\afull_ms\x18\x02 \x01(\x03R\x06fullMs\x1a9\n" +
+	"\vSeenMsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xdf\x01\n" +
 	"\x0fLastResortState\x120\n" +
 	"\x06silent\x18\x01 \x03(\v2\x18.state.v1.SilentEndpointR\x06silent\x12\x17\n" +
 	"\aused_ms\x18\x02 \x01(\x03R\x06usedMs\x12D\n" +
@@ -3312,7 +3643,7 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_state_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
 var file_state_v1_service_proto_goTypes = []any{
 	(VariantRecord_Stage)(0),       // 0: state.v1.VariantRecord.Stage
 	(*ServiceHead)(nil),            // 1: state.v1.ServiceHead
@@ -3323,111 +3654,125 @@ var file_state_v1_service_proto_goTypes = []any{
 	(*ExposureTally)(nil),          // 6: state.v1.ExposureTally
 	(*Cell)(nil),                   // 7: state.v1.Cell
 	(*EndpointState)(nil),          // 8: state.v1.EndpointState
-	(*LastResortState)(nil),        // 9: state.v1.LastResortState
-	(*SilentEndpoint)(nil),         // 10: state.v1.SilentEndpoint
-	(*AddressOwner)(nil),           // 11: state.v1.AddressOwner
-	(*SyncSource)(nil),             // 12: state.v1.SyncSource
-	(*Crashes)(nil),                // 13: state.v1.Crashes
-	(*Crash)(nil),                  // 14: state.v1.Crash
-	(*VariantHistory)(nil),         // 15: state.v1.VariantHistory
-	(*RecordedPromotion)(nil),      // 16: state.v1.RecordedPromotion
-	(*PromotionWatch)(nil),         // 17: state.v1.PromotionWatch
-	(*WatchedCheck)(nil),           // 18: state.v1.WatchedCheck
-	(*Bake)(nil),                   // 19: state.v1.Bake
-	(*VariantRecord)(nil),          // 20: state.v1.VariantRecord
-	(*FailureRates)(nil),           // 21: state.v1.FailureRates
-	(*FlagState)(nil),              // 22: state.v1.FlagState
-	(*FlagChangeRecord)(nil),       // 23: state.v1.FlagChangeRecord
-	(*FlagDefinition)(nil),         // 24: state.v1.FlagDefinition
-	(*Weights)(nil),                // 25: state.v1.Weights
-	(*Quarantine)(nil),             // 26: state.v1.Quarantine
-	(*QuarantinedVariant)(nil),     // 27: state.v1.QuarantinedVariant
-	(*Policy)(nil),                 // 28: state.v1.Policy
-	(*PlanState)(nil),              // 29: state.v1.PlanState
-	(*Planning)(nil),               // 30: state.v1.Planning
-	(*CallerLog)(nil),              // 31: state.v1.CallerLog
-	(*Watchers)(nil),               // 32: state.v1.Watchers
-	(*WatcherGroup)(nil),           // 33: state.v1.WatcherGroup
-	nil,                            // 34: state.v1.EndpointState.LabelsEntry
-	nil,                            // 35: state.v1.LastResortState.ServedMsEntry
-	nil,                            // 36: state.v1.VariantHistory.SyncedEntry
-	nil,                            // 37: state.v1.VariantHistory.UpdatesEntry
-	nil,                            // 38: state.v1.CallerLog.UnroutableEntry
-	nil,                            // 39: state.v1.WatcherGroup.ListenersEntry
-	(v1.Reason)(0),                 // 40: dona.v1.Reason
-	(*v1.Endpoint)(nil),            // 41: dona.v1.Endpoint
-	(*Suspicions)(nil),             // 42: state.v1.Suspicions
-	(*BakeRollback)(nil),           // 43: state.v1.BakeRollback
-	(*v1.StartRolloutRequest)(nil), // 44: dona.v1.StartRolloutRequest
-	(*v1.AnalysisResult)(nil),      // 45: dona.v1.AnalysisResult
-	(*v1.BakeSettings)(nil),        // 46: dona.v1.BakeSettings
-	(v1.VariantStatus_Outcome)(0),  // 47: dona.v1.VariantStatus.Outcome
-	(*Leftovers)(nil),              // 48: state.v1.Leftovers
-	(*Histogram)(nil),              // 49: state.v1.Histogram
-	(v1.VariantStatus_Cause)(0),    // 50: dona.v1.VariantStatus.Cause
-	(*v1.FlagRule)(nil),            // 51: dona.v1.FlagRule
-	(*v1.FlagInfo)(nil),            // 52: dona.v1.FlagInfo
-	(*v1.VariantWeight)(nil),       // 53: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),       // 54: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),                // 55: dona.v1.Plan
-	(*v1.CallerStatus)(nil),        // 56: dona.v1.CallerStatus
-	(*v1.EndpointError)(nil),       // 57: dona.v1.EndpointError
-	(*v1.Outage)(nil),              // 58: dona.v1.Outage
-	(*v1.SyncVariantsRequest)(nil), // 59: dona.v1.SyncVariantsRequest
+	(*Connections)(nil),            // 9: state.v1.Connections
+	(*PlaintextRule)(nil),          // 10: state.v1.PlaintextRule
+	(*TcpRule)(nil),                // 11: state.v1.TcpRule
+	(*PrimaryEndpoint)(nil),        // 12: state.v1.PrimaryEndpoint
+	(*PlaintextCallers)(nil),       // 13: state.v1.PlaintextCallers
+	(*LastResortState)(nil),        // 14: state.v1.LastResortState
+	(*SilentEndpoint)(nil),         // 15: state.v1.SilentEndpoint
+	(*AddressOwner)(nil),           // 16: state.v1.AddressOwner
+	(*SyncSource)(nil),             // 17: state.v1.SyncSource
+	(*Crashes)(nil),                // 18: state.v1.Crashes
+	(*Crash)(nil),                  // 19: state.v1.Crash
+	(*VariantHistory)(nil),         // 20: state.v1.VariantHistory
+	(*RecordedPromotion)(nil),      // 21: state.v1.RecordedPromotion
+	(*PromotionWatch)(nil),         // 22: state.v1.PromotionWatch
+	(*WatchedCheck)(nil),           // 23: state.v1.WatchedCheck
+	(*Bake)(nil),                   // 24: state.v1.Bake
+	(*VariantRecord)(nil),          // 25: state.v1.VariantRecord
+	(*FailureRates)(nil),           // 26: state.v1.FailureRates
+	(*FlagState)(nil),              // 27: state.v1.FlagState
+	(*FlagChangeRecord)(nil),       // 28: state.v1.FlagChangeRecord
+	(*FlagDefinition)(nil),         // 29: state.v1.FlagDefinition
+	(*Weights)(nil),                // 30: state.v1.Weights
+	(*Quarantine)(nil),             // 31: state.v1.Quarantine
+	(*QuarantinedVariant)(nil),     // 32: state.v1.QuarantinedVariant
+	(*Policy)(nil),                 // 33: state.v1.Policy
+	(*PlanState)(nil),              // 34: state.v1.PlanState
+	(*Planning)(nil),               // 35: state.v1.Planning
+	(*CallerLog)(nil),              // 36: state.v1.CallerLog
+	(*Watchers)(nil),               // 37: state.v1.Watchers
+	(*WatcherGroup)(nil),           // 38: state.v1.WatcherGroup
+	nil,                            // 39: state.v1.EndpointState.LabelsEntry
+	nil,                            // 40: state.v1.TcpRule.PrimariesEntry
+	nil,                            // 41: state.v1.PlaintextCallers.SeenMsEntry
+	nil,                            // 42: state.v1.LastResortState.ServedMsEntry
+	nil,                            // 43: state.v1.VariantHistory.SyncedEntry
+	nil,                            // 44: state.v1.VariantHistory.UpdatesEntry
+	nil,                            // 45: state.v1.CallerLog.UnroutableEntry
+	nil,                            // 46: state.v1.WatcherGroup.ListenersEntry
+	(v1.Reason)(0),                 // 47: dona.v1.Reason
+	(*v1.Endpoint)(nil),            // 48: dona.v1.Endpoint
+	(v1.CallerList_Plaintext)(0),   // 49: dona.v1.CallerList.Plaintext
+	(*Suspicions)(nil),             // 50: state.v1.Suspicions
+	(*BakeRollback)(nil),           // 51: state.v1.BakeRollback
+	(*v1.StartRolloutRequest)(nil), // 52: dona.v1.StartRolloutRequest
+	(*v1.AnalysisResult)(nil),      // 53: dona.v1.AnalysisResult
+	(*v1.BakeSettings)(nil),        // 54: dona.v1.BakeSettings
+	(v1.VariantStatus_Outcome)(0),  // 55: dona.v1.VariantStatus.Outcome
+	(*Leftovers)(nil),              // 56: state.v1.Leftovers
+	(*Histogram)(nil),              // 57: state.v1.Histogram
+	(v1.VariantStatus_Cause)(0),    // 58: dona.v1.VariantStatus.Cause
+	(*v1.FlagRule)(nil),            // 59: dona.v1.FlagRule
+	(*v1.FlagInfo)(nil),            // 60: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),       // 61: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),       // 62: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),                // 63: dona.v1.Plan
+	(*v1.CallerStatus)(nil),        // 64: dona.v1.CallerStatus
+	(*v1.EndpointError)(nil),       // 65: dona.v1.EndpointError
+	(*v1.Outage)(nil),              // 66: dona.v1.Outage
+	(*v1.SyncVariantsRequest)(nil), // 67: dona.v1.SyncVariantsRequest
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	7,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
 	6,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
 	5,  // 2: state.v1.ExposureWindow.units:type_name -> state.v1.CallerUnits
-	40, // 3: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	41, // 4: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
-	34, // 5: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
-	10, // 6: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
-	35, // 7: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
-	41, // 8: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	14, // 9: state.v1.Crashes.crashes:type_name -> state.v1.Crash
-	14, // 10: state.v1.Crashes.starting:type_name -> state.v1.Crash
-	20, // 11: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
-	36, // 12: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
-	37, // 13: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
-	19, // 14: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
-	42, // 15: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
-	43, // 16: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
-	17, // 17: state.v1.VariantHistory.promotion_watch:type_name -> state.v1.PromotionWatch
-	16, // 18: state.v1.VariantHistory.recorded_promotion:type_name -> state.v1.RecordedPromotion
-	44, // 19: state.v1.PromotionWatch.spec:type_name -> dona.v1.StartRolloutRequest
-	18, // 20: state.v1.PromotionWatch.checks:type_name -> state.v1.WatchedCheck
-	45, // 21: state.v1.PromotionWatch.rejected:type_name -> dona.v1.AnalysisResult
-	45, // 22: state.v1.WatchedCheck.result:type_name -> dona.v1.AnalysisResult
-	46, // 23: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
-	0,  // 24: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
-	47, // 25: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	48, // 26: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
-	49, // 27: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
-	50, // 28: state.v1.VariantRecord.cause:type_name -> dona.v1.VariantStatus.Cause
-	21, // 29: state.v1.VariantRecord.rates:type_name -> state.v1.FailureRates
-	51, // 30: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	52, // 31: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
-	24, // 32: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
-	24, // 33: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
-	51, // 34: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
-	52, // 35: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
-	53, // 36: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	27, // 37: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	54, // 38: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	55, // 39: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	56, // 40: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
-	57, // 41: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
-	58, // 42: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
-	38, // 43: state.v1.CallerLog.unroutable:type_name -> state.v1.CallerLog.UnroutableEntry
-	33, // 44: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
-	39, // 45: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
-	59, // 46: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
-	47, // [47:47] is the sub-list for method output_type
-	47, // [47:47] is the sub-list for method input_type
-	47, // [47:47] is the sub-list for extension type_name
-	47, // [47:47] is the sub-list for extension extendee
-	0,  // [0:47] is the sub-list for field type_name
+	47, // 3: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	48, // 4: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	39, // 5: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
+	10, // 6: state.v1.Connections.plaintext:type_name -> state.v1.PlaintextRule
+	11, // 7: state.v1.Connections.tcp:type_name -> state.v1.TcpRule
+	49, // 8: state.v1.PlaintextRule.state:type_name -> dona.v1.CallerList.Plaintext
+	40, // 9: state.v1.TcpRule.primaries:type_name -> state.v1.TcpRule.PrimariesEntry
+	41, // 10: state.v1.PlaintextCallers.seen_ms:type_name -> state.v1.PlaintextCallers.SeenMsEntry
+	15, // 11: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
+	42, // 12: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
+	48, // 13: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	19, // 14: state.v1.Crashes.crashes:type_name -> state.v1.Crash
+	19, // 15: state.v1.Crashes.starting:type_name -> state.v1.Crash
+	25, // 16: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
+	43, // 17: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
+	44, // 18: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
+	24, // 19: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
+	50, // 20: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
+	51, // 21: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
+	22, // 22: state.v1.VariantHistory.promotion_watch:type_name -> state.v1.PromotionWatch
+	21, // 23: state.v1.VariantHistory.recorded_promotion:type_name -> state.v1.RecordedPromotion
+	52, // 24: state.v1.PromotionWatch.spec:type_name -> dona.v1.StartRolloutRequest
+	23, // 25: state.v1.PromotionWatch.checks:type_name -> state.v1.WatchedCheck
+	53, // 26: state.v1.PromotionWatch.rejected:type_name -> dona.v1.AnalysisResult
+	53, // 27: state.v1.WatchedCheck.result:type_name -> dona.v1.AnalysisResult
+	54, // 28: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
+	0,  // 29: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
+	55, // 30: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
+	56, // 31: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
+	57, // 32: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
+	58, // 33: state.v1.VariantRecord.cause:type_name -> dona.v1.VariantStatus.Cause
+	26, // 34: state.v1.VariantRecord.rates:type_name -> state.v1.FailureRates
+	59, // 35: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	60, // 36: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	29, // 37: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
+	29, // 38: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
+	59, // 39: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
+	60, // 40: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
+	61, // 41: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	32, // 42: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	62, // 43: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	63, // 44: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	64, // 45: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
+	65, // 46: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
+	66, // 47: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
+	45, // 48: state.v1.CallerLog.unroutable:type_name -> state.v1.CallerLog.UnroutableEntry
+	38, // 49: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
+	46, // 50: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
+	12, // 51: state.v1.TcpRule.PrimariesEntry.value:type_name -> state.v1.PrimaryEndpoint
+	67, // 52: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
+	53, // [53:53] is the sub-list for method output_type
+	53, // [53:53] is the sub-list for method input_type
+	53, // [53:53] is the sub-list for extension type_name
+	53, // [53:53] is the sub-list for extension extendee
+	0,  // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -3439,14 +3784,14 @@ func file_state_v1_service_proto_init() {
 	file_state_v1_outcomes_proto_init()
 	file_state_v1_rollout_proto_init()
 	file_state_v1_service_proto_msgTypes[7].OneofWrappers = []any{}
-	file_state_v1_service_proto_msgTypes[23].OneofWrappers = []any{}
+	file_state_v1_service_proto_msgTypes[28].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   39,
+			NumMessages:   46,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

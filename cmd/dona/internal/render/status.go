@@ -47,7 +47,8 @@ func (s Style) Status(reply *donav1.StatusReply) []string {
 		section([]string{"deployment " + strings.TrimPrefix(DeploymentLine(c.GetService(), d[0]), Clean(c.GetService())+" ")})
 	}
 	section(s.variants(reply))
-	section(s.endpoints(c.GetEndpoints(), reply.GetStartingEndpoints()))
+	section(s.endpoints(reply))
+	section(s.plaintextCallers(reply.GetConnections()))
 	section(s.lastResort(c.GetLastResort().GetEndpoints()))
 	section(s.endpointErrors(reply.GetHealth().GetErrors()))
 	section(s.health(reply.GetChecks()))
@@ -174,13 +175,19 @@ func micros(us uint64) string {
 	return fmt.Sprintf("%.1f ms", float64(us)/1000)
 }
 
-func (s Style) endpoints(listed, starting []*donav1.Endpoint) []string {
-	endpoints := slices.Concat(listed, starting)
+func (s Style) endpoints(reply *donav1.StatusReply) []string {
+	connections, starting := reply.GetConnections(), reply.GetStartingEndpoints()
+	endpoints := slices.Concat(reply.GetConfig().GetEndpoints(), starting, connections.GetRefusedEndpoints())
 	if len(endpoints) == 0 {
 		return nil
 	}
 	t := &table{right: columns(5)}
-	t.add("ENDPOINT", "ADDRESS", "VARIANT", "REGION", "ZONE", "LB WEIGHT")
+	header := []string{"ENDPOINT", "ADDRESS", "VARIANT", "REGION", "ZONE", "LB WEIGHT"}
+	showsMTLS := connections != nil || slices.ContainsFunc(endpoints, (*donav1.Endpoint).GetMtls)
+	if showsMTLS {
+		header = append(header, "MTLS")
+	}
+	t.add(header...)
 	sortedEndpoints := slices.SortedFunc(slices.Values(endpoints), func(a, b *donav1.Endpoint) int {
 		return cmp.Or(cmp.Compare(a.GetVariant(), b.GetVariant()), cmp.Compare(a.GetId(), b.GetId()))
 	})
@@ -192,10 +199,20 @@ func (s Style) endpoints(listed, starting []*donav1.Endpoint) []string {
 		switch {
 		case slices.Contains(starting, e):
 			weight = "starting"
+		case slices.Contains(connections.GetRefusedEndpoints(), e):
+			weight = "excluded"
 		case e.GetLbWeight() == 0:
 			weight = "draining"
+		case slices.Contains(connections.GetWaitingEndpoints(), e.GetId()):
+			weight = "waiting"
+		case connections.GetTcp():
+			weight = "primary"
 		}
-		t.add(Clean(e.GetId()), Clean(e.GetAddress()), Clean(e.GetVariant()), dash(e.GetRegion()), dash(e.GetZone()), weight)
+		row := []string{Clean(e.GetId()), Clean(e.GetAddress()), Clean(e.GetVariant()), dash(e.GetRegion()), dash(e.GetZone()), weight}
+		if showsMTLS {
+			row = append(row, mtlsState(e, connections))
+		}
+		t.add(row...)
 	}
 	lines := t.lines(s)
 	if more := len(endpoints) - endpointLines; more > 0 {
@@ -245,6 +262,7 @@ func (s Style) Policy(reply *donav1.StatusReply) []string {
 		names = slices.DeleteFunc(names, func(name string) bool { return name == "" })
 		out = append(out, line("boundary", "callers inside a boundary use only its endpoints: "+list(names, "")))
 	}
+	out = append(out, connectionPolicy(reply, line)...)
 	out = append(out, line("strategy", orDefault(p.GetStrategy(), "default")+config(p.GetStrategyConfig())))
 	if plan := reply.GetConfig().GetPlan(); plan != nil || reply.GetPlanNote() != "" {
 		text := "none yet"

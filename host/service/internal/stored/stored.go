@@ -58,6 +58,10 @@ func whole(m proto.Message) error {
 		if s.Shared == nil {
 			return ErrLacking
 		}
+	case *statev1.Connections: // without it plaintext would be accepted, and a database balanced
+		if s.Service == "" {
+			return ErrLacking
+		}
 	case *statev1.IngressState:
 		if s.Ingress.GetService() == "" {
 			return ErrLacking

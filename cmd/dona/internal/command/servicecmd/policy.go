@@ -1,12 +1,12 @@
 package servicecmd
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
@@ -28,7 +28,8 @@ type policyFlags struct {
 	probe, probeConfig       string
 	clear, hold              bool
 	perBatch, lastResort     bool
-	crossBoundary            bool
+	crossBoundary, plaintext bool
+	primary, primaryFor      string
 	upstreamTimeout          time.Duration
 }
 
@@ -46,11 +47,19 @@ func policySetCommand(a *cliapp.App) *cobra.Command {
   dona policy set checkout --upstream-timeout 60s
   dona policy set checkout --reporter edge,shop
   dona policy set checkout --clear-residency
+  dona policy set checkout --plaintext=false
+  dona policy set db --primary db-2
   dona policy set rates --cross-boundary`,
 		Long: `Changing the strategy or the probe clears its configuration.
 
 --cross-boundary=false waits up to 3 s for the service's callers to confirm the change, and
-names those whose calls may still leave a boundary.`,
+names those whose calls may still leave a boundary.
+
+--plaintext=false is rejected while an endpoint that has traffic lacks mTLS. Before you run it,
+check that dona status names no plaintext caller.
+
+--primary closes the connections to the previous primary. It does not promote a replica: do that
+in the database first.`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request, err := f.request(a, args[0], cmd.Flags())
@@ -77,6 +86,9 @@ names those whose calls may still leave a boundary.`,
 	fl.StringVar(&f.rule, "rule-id", "", "name of the residency rule, for the audit log; requires --region; an empty value removes it")
 	fl.BoolVar(&f.clear, "clear-residency", false, "allow every region")
 	fl.BoolVar(&f.crossBoundary, "cross-boundary", false, "let callers inside a boundary use this service's endpoints outside it; audited, and requires the admin role")
+	fl.BoolVar(&f.plaintext, "plaintext", false, "accept callers without mTLS; --plaintext=false also keeps all traffic from endpoints without it; audited, and requires the admin role")
+	fl.StringVar(&f.primary, "primary", "", "ID of the endpoint of a TCP service that gets the connections, from the callers in its boundary; audited")
+	fl.StringVar(&f.primaryFor, "primary-for", "", "with --primary: switch only the callers in this region's boundary or, if it has none, those outside every boundary")
 	fl.BoolVar(&f.hold, "hold-new-variants", true, "send no traffic to a new variant until a rollout, weight or flag selects it; if false, all variants share the traffic while there are no weights")
 	fl.BoolVar(&f.lastResort, "last-resort", true, "use other variants and unhealthy or silent endpoints when a request has no eligible endpoint")
 	fl.StringSliceVar(&f.reporters, "reporter", nil, "caller services whose reports count toward rollouts, or '*' for all; repeatable; replaces the current list")
@@ -99,7 +111,8 @@ func (f *policyFlags) request(a *cliapp.App, service string, flags *pflag.FlagSe
 	request := &donav1.SetServicePolicyRequest{
 		Service: service, Strategy: f.strategy, Probe: f.probe, ClearResidency: f.clear,
 		AuditPerBatch: ifSet("audit-per-batch", &f.perBatch), LastResort: ifSet("last-resort", &f.lastResort), HoldNewVariants: ifSet("hold-new-variants", &f.hold),
-		CrossBoundary: ifSet("cross-boundary", &f.crossBoundary),
+		CrossBoundary: ifSet("cross-boundary", &f.crossBoundary), Plaintext: ifSet("plaintext", &f.plaintext),
+		Primary: f.primary, PrimaryFor: f.primaryFor,
 	}
 	if d := f.upstreamTimeout; d < 0 || d > limits.MaxUpstreamTimeout || d%time.Millisecond != 0 {
 		return nil, cliapp.Usagef("--upstream-timeout must be between 0 and %s, in whole milliseconds, got %s", limits.MaxUpstreamTimeout, d)
@@ -114,11 +127,13 @@ func (f *policyFlags) request(a *cliapp.App, service string, flags *pflag.FlagSe
 			return nil, cliapp.Usagef("--reporter %v", err)
 		}
 	}
+	onlyService := proto.Equal(request, &donav1.SetServicePolicyRequest{Service: service})
 	switch {
 	case f.clear && len(f.regions) > 0:
 		return nil, cliapp.Usagef("--clear-residency cannot be combined with --region")
-	case len(f.regions)+len(f.reporters) == 0 && !f.clear && request.UpstreamTimeoutMs == nil &&
-		cmp.Or(request.AuditPerBatch, request.LastResort, request.HoldNewVariants, request.CrossBoundary) == nil && f.rule+f.strategy+f.strategyConfig+f.probe+f.probeConfig == "":
+	case f.primaryFor != "" && f.primary == "":
+		return nil, cliapp.Usagef("--primary-for requires --primary")
+	case onlyService && len(f.regions) == 0 && f.rule+f.strategyConfig+f.probeConfig == "":
 		return nil, cliapp.Usagef("nothing to change; see dona policy set --help")
 	}
 	if f.rule != "" && len(f.regions) == 0 {
@@ -165,6 +180,10 @@ func showPolicy(a *cliapp.App, c *cliapp.Conn, applied *donav1.SetServicePolicyR
 	reply, err := c.Status(applied.GetService())
 	if err != nil {
 		return err
+	}
+	setsConnections := applied.Plaintext != nil || applied.GetPrimary() != ""
+	if setsConnections && reply.GetConnections() == nil { // it has ignored the fields that it does not know
+		return cliapp.Failf("UNIMPLEMENTED", "the host at %s is too old for --plaintext and --primary; upgrade it first", c.Target)
 	}
 	if applied.GetStrategy() != "" || applied.GetStrategyConfig() != nil {
 		reply = awaitNextPlan(c, reply)

@@ -1,0 +1,70 @@
+package service
+
+import (
+	"cmp"
+	"net/url"
+
+	"google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/dodona-project/dodona/host/service/internal/stored"
+	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// PortRules say what a service's mTLS ports accept without a certificate.
+type PortRules struct {
+	Plaintext      donav1.CallerList_Plaintext
+	HealthRequests []*donav1.HealthRequest
+}
+
+// probeNoticeKey is written when a service's probe changes, because the hosts watch only
+// [SharedPrefix] for their servers. Its value means nothing.
+func probeNoticeKey(service string) string { return sharedKey(service) + "/probe" }
+
+// FetchPortRules reads in one round trip what PortRules requires for some services.
+func (p *Plane) FetchPortRules(tx store.ReadTx, services []string) error {
+	var keys []string
+	for _, service := range services {
+		keys = append(keys, connectionsKey(service), headKey(service), policyKey(service))
+	}
+	_, err := tx.GetMany(keys...)
+	return err
+}
+
+// PortRules also works for a service that does not exist. A corrupt head or policy opens nothing.
+func (p *Plane) PortRules(tx store.ReadTx, service string) (PortRules, error) {
+	var head statev1.ServiceHead
+	var policy statev1.Policy
+	record, err := loadConnections(tx, service)
+	_, headErr := stored.LoadDerived(tx, headKey(service), &head)
+	_, policyErr := stored.LoadDerived(tx, policyKey(service), &policy)
+	rules := PortRules{Plaintext: record.Plaintext.GetState()}
+	// Its first endpoint with mTLS must know this before it registers, which is when it is stored.
+	if record.Plaintext == nil && hasServed(&head) {
+		rules.Plaintext = plaintextAllowed
+	}
+	if record.Tcp == nil {
+		rules.HealthRequests = healthRequests(policy.Policy)
+	}
+	return rules, cmp.Or(err, headErr, policyErr)
+}
+
+// healthRequests returns what a built-in probe sends to an endpoint's registered port.
+func healthRequests(policy *donav1.ServicePolicy) []*donav1.HealthRequest {
+	config := policy.GetProbeConfig().GetFields()
+	if config["port"].GetNumberValue() != 0 || config["port_label"].GetStringValue() != "" {
+		return nil
+	}
+	switch policy.GetProbe() {
+	case "grpc": // the result is in the response's body
+		return []*donav1.HealthRequest{{Path: grpc_health_v1.Health_Check_FullMethodName, ReadsResponse: true}}
+	case "http":
+		target, err := url.ParseRequestURI(cmp.Or(config["path"].GetStringValue(), "/"))
+		if err != nil {
+			return nil
+		}
+		return []*donav1.HealthRequest{{Path: target.EscapedPath(), ReadsResponse: config["expect_body"].GetStringValue() != ""}}
+	}
+	return nil
+}
