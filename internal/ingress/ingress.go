@@ -24,7 +24,7 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 )
 
-// Config has the same fields as dona.IngressConfig, which documents them.
+// Config has the fields of dona.IngressConfig, which documents them.
 type Config struct {
 	Services          []string
 	Refresh           time.Duration
@@ -43,6 +43,8 @@ type Config struct {
 	IdleTimeout       time.Duration
 	Plaintext         func(idleTimeout time.Duration) http.RoundTripper
 	Failure           func(*http.Response) bool
+
+	MTLSIdleTimeout time.Duration // replaces IdleTimeout for mTLS, unless it is 0; not in dona.IngressConfig
 }
 
 // Ingress is a reverse proxy for HTTP and gRPC requests from outside. The ingress

@@ -88,11 +88,14 @@ func (x *forwarding) setPreviewCookie(header http.Header, token string) {
 	preview.SetCookie(header, x.hop.site.Name(), token, reqkind.OverTLS(x.proxied.Out))
 }
 
-// sendPreview sends a request that has a token. Of a sticky session, it keeps only the endpoint.
+// sendPreview sends a request that has a token. Of a sticky session, it keeps only the endpoint and the unit.
 func (x *forwarding) sendPreview(base http.RoundTripper, req *http.Request, config *Config) (*http.Response, error) {
 	h, v := &x.hop, new(visit)
 	v.begin(h.site, req, config.Sticky && !config.NoReplicaAffinity && !reqkind.IsGRPC(reqkind.ContentType(req.Header)))
 	h.setVisit(v)
+	if h.Request.Unit == "" && !v.Issued {
+		h.Request.Unit = v.Unit // for the visitor's variants and flags at later hops
+	}
 	var err error
 	if v.next, err = h.pickPreview(req.Context()); err != nil {
 		closeBody(req.Body)

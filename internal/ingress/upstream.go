@@ -14,7 +14,9 @@ type ingressUpstream struct {
 
 func (i *Ingress) newUpstream(name string) *ingressUpstream {
 	service, c := i.client.Service(name), &i.config
-	config := hop.ProxyConfig{Transport: c.Transport, TLS: c.TLS, IdleTimeout: c.IdleTimeout, Plaintext: c.Plaintext}
+	config := hop.ProxyConfig{
+		Transport: c.Transport, TLS: c.TLS, IdleTimeout: c.IdleTimeout, MTLSIdleTimeout: c.MTLSIdleTimeout, Plaintext: c.Plaintext,
+	}
 	return &ingressUpstream{ProxyTransport: hop.NewProxyTransport(service, config), site: siteFor(service)}
 }
 

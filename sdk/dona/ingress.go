@@ -31,13 +31,14 @@ type IngressConfig struct {
 	NoReplicaAffinity bool
 	// Transport calls the endpoints; nil = a direct transport that uses HTTP/2 for
 	// gRPC and HTTP/1.1 otherwise. It cannot be combined with TLS, HTTP2 or WithMTLS.
+	// Only an *http.Transport can use mTLS, as a copy with other TLS settings.
 	Transport http.RoundTripper
 
 	// Service, if set, receives every request, and ingress rules are not used.
 	Service string
-	// TLS returns the TLS configuration for a service's endpoints, or nil for
-	// plaintext. ServerName defaults to the service name. If it is set, WithMTLS
-	// does not apply to this ingress.
+	// TLS returns the TLS configuration for a service's endpoints. ServerName defaults to the
+	// service name. An endpoint that advertises mTLS gets that instead, unless TLS returns nil,
+	// which means plaintext for every endpoint. If TLS is set, WithMTLS does not apply to this ingress.
 	TLS func(service string) *tls.Config
 	// HTTP2 sends all requests except protocol upgrades over HTTP/2.
 	HTTP2 bool
@@ -51,8 +52,8 @@ type IngressConfig struct {
 	ServiceTimeout bool
 	// NoUploadTimeout exempts pauses in a request body from Timeout. Set it if the server limits them.
 	NoUploadTimeout bool
-	// IdleTimeout closes idle HTTP/1.1 connections of the default transport; 0 = 90 s,
-	// negative = no reuse.
+	// IdleTimeout closes idle HTTP/1.1 connections of the default transport; 0 = 90 s, or 55 s
+	// with mTLS; negative = no reuse.
 	IdleTimeout time.Duration
 	// Plaintext, if set, replaces net/http for HTTP/1.1 without TLS. It returns a transport
 	// that closes connections after idleTimeout, or after each response if that is 0.
@@ -81,7 +82,13 @@ type IngressResult struct {
 // Ingress returns a handler that routes by the ingress rules and starts to watch
 // them. The client must have a caller service; see WithCaller.
 func (c *Client) Ingress(config IngressConfig) (*Ingress, error) {
-	i, err := ingress.New(c.impl(), ingress.Config(config))
+	i, err := ingress.New(c.impl(), ingress.Config{
+		Services: config.Services, Service: config.Service, Refresh: config.Refresh, Request: config.Request,
+		Sticky: config.Sticky, StickyBrowsers: config.StickyBrowsers, NoReplicaAffinity: config.NoReplicaAffinity,
+		Transport: config.Transport, TLS: config.TLS, HTTP2: config.HTTP2, Plaintext: config.Plaintext, IdleTimeout: config.IdleTimeout,
+		Timeout: config.Timeout, ServiceTimeout: config.ServiceTimeout, NoUploadTimeout: config.NoUploadTimeout,
+		Rewrite: config.Rewrite, Failure: config.Failure,
+	})
 	return (*Ingress)(i), err
 }
 

@@ -24,8 +24,11 @@ func WithTransportCredentials(c credentials.TransportCredentials) Option {
 
 // WithIdentity uses mTLS for host connections. Each new connection presents the source's
 // current SVID, and the server must be a host in the same trust domain. The source can be an
-// [identity.Rotating], a svidfile.Source or a go-spiffe X509Source. To secure the calls
-// between services too, see [WithMTLS] and [Client.Serve].
+// [identity.Rotating], a svidfile.Source or a go-spiffe X509Source.
+//
+// With the identity of a workload, [Client.Transport], [Client.Ingress] and package donagrpc also use
+// mTLS for each endpoint that advertises it, as those of [Client.Serve] and dona run --mtls do, and
+// for every endpoint of a service that requires it. Such a call never falls back to plaintext.
 func WithIdentity(source identity.Source) Option {
 	return func(o *options) {
 		o.Identity = source
@@ -33,7 +36,8 @@ func WithIdentity(source identity.Source) Option {
 	}
 }
 
-// WithMTLS calls the named services over mTLS, or every service if you name none. It applies to
+// WithMTLS calls the named services over mTLS even if their endpoints do not advertise it, as with
+// nginx in front of them. Without a name, it selects every service. It applies to
 // [Client.Transport], [Client.Ingress] and package donagrpc, and requires [WithIdentity]. An
 // endpoint must have the SPIFFE ID /svc/<service> in the client's trust domain. A call never falls
 // back to plaintext, whatever the scheme of its URL or the credentials of its gRPC connection.
@@ -92,6 +96,7 @@ func WithStreamGrace(d time.Duration) Option { return func(o *options) { o.Strea
 
 // WithUnitForwarding sends each call's unit to the service that it calls, in the header
 // Dona-Forwarded-Unit. It applies to [Client.Transport], [Client.Ingress] and package donagrpc.
+// A call over mTLS to an endpoint that advertises it has the header without this option.
 // Attributes and region limits are not sent. See [ServerConfig.UnitFrom] for the receiving side.
 func WithUnitForwarding() Option { return func(o *options) { o.ForwardsUnit = true } }
 

@@ -30,8 +30,11 @@ type TransportConfig struct {
 // Transport returns an [http.RoundTripper] that treats the URL's host as a service name: a
 // request for http://checkout/pay goes to an endpoint of checkout, with that Host header. For
 // https, an *http.Transport without a ServerName accepts a certificate for the service name or
-// the endpoint's address. With [WithMTLS], both schemes use mTLS, and Base must be nil or an
-// *http.Transport, whose TLS settings are replaced.
+// the endpoint's address.
+//
+// Both schemes use mTLS where [WithIdentity] or [WithMTLS] calls for it. Base must then be nil or an
+// *http.Transport, whose TLS settings are replaced. With any other Base, requests are sent without
+// mTLS, and fail once the service requires it.
 //
 // A request that could not be sent, or a safe request that got no response, fails over to
 // another endpoint (see [Service.Failover]), unless its body was read and it has no GetBody.

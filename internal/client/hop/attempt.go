@@ -163,8 +163,8 @@ func (a *attempt) outgoing(body io.ReadCloser, ownTransport bool) *http.Request 
 		a.call.Route = routes.HTTP(req.Method, req.URL.Path)
 	}
 	usesTLS := a.overMTLS || req.URL.Scheme == "https"
-	usesHandshake := ownTransport && (a.overMTLS || h.Inbound != nil)
-	if usesTLS && !usesHandshake && !safeMethod(req.Method) {
+	usesHandshaker := ownTransport && (a.overMTLS || h.Inbound != nil)
+	if usesTLS && !usesHandshaker && !safeMethod(req.Method) {
 		// The handshake errors of net/http have no type that shows that nothing was sent.
 		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 			GetConn: func(string) { a.connecting.Store(true) },

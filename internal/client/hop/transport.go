@@ -72,7 +72,9 @@ func (t *transport) newBase(s *client.Service, scheme string) *serviceTransport 
 	if t.config.Base != nil {
 		base.secureSupplied(t.config.Base, config, "TransportConfig.Base", "wrap the result of Client.Transport instead")
 	} else if config != nil {
-		base.secureHTTP1(defaultIdleTimeout, func(idle time.Duration) http.RoundTripper { return dialingTLS(direct(idle), config) })
+		base.secureHTTP1(config, MTLSIdleTimeout, func(h *Handshaker, idle time.Duration) http.RoundTripper {
+			return dialingTLS(direct(idle), h)
+		})
 	}
 	return base
 }

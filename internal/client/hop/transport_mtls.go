@@ -1,10 +1,8 @@
 package hop
 
 import (
-	"context"
 	"crypto/tls"
 	"fmt"
-	"net"
 	"net/http"
 	"time"
 
@@ -28,10 +26,19 @@ func newServiceTransport(s *client.Service, ordinary http.RoundTripper) *service
 	return &serviceTransport{RoundTripper: ordinary, choice: client.MTLSChoice{Always: s.Client().Options().UsesMTLSTo(s.Name())}}
 }
 
-// secureHTTP1 uses the pools of newPool for mTLS.
-func (t *serviceTransport) secureHTTP1(idleTimeout time.Duration, newPool func(time.Duration) http.RoundTripper) {
-	t.advertised = newReusePolicy(idleTimeout, newPool)
-	t.unadvertised = t.advertised
+// secureHTTP1 uses the pools of newPool for mTLS. An idleTimeout of 0 disables reuse.
+func (t *serviceTransport) secureHTTP1(config *tls.Config, idleTimeout time.Duration, newPool newTLSPool) {
+	if idleTimeout == 0 {
+		t.advertised = newPool(NewHandshaker(config), 0)
+		t.unadvertised = t.advertised
+		return
+	}
+	t.advertised = newPoolPerEndpoint(idleTimeout, func(idle time.Duration) http.RoundTripper {
+		return newAdvertisedPool(config, idle, newPool)
+	})
+	t.unadvertised = newPoolPerEndpoint(idleTimeout, func(idle time.Duration) http.RoundTripper {
+		return newLearningPool(config, idle, newPool)
+	})
 }
 
 // secureSupplied uses a copy of an application's transport for mTLS, if its type allows that.
@@ -87,36 +94,4 @@ func withTLS(base *http.Transport, config *tls.Config) *http.Transport {
 		t.Protocols.SetHTTP2(true)
 	}
 	return t
-}
-
-// dialingTLS makes one of this package's transports use [Handshake], unless config is nil.
-func dialingTLS(t *http.Transport, config *tls.Config) *http.Transport {
-	if config == nil {
-		return t
-	}
-	t.DialTLSContext = func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := t.DialContext(ctx, network, address)
-		if err != nil {
-			return nil, err
-		}
-		secure := tls.Client(conn, config)
-		if err := Handshake(ctx, secure); err != nil {
-			return nil, err
-		}
-		return secure, nil
-	}
-	return t
-}
-
-// Handshake completes a client's handshake, or closes the connection. Its error is that of a
-// dial, because no request has been sent, and so any request may fail over.
-func Handshake(ctx context.Context, conn *tls.Conn) error {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
-	defer cancel()
-	err := conn.HandshakeContext(ctx)
-	if err == nil {
-		return nil
-	}
-	_ = conn.NetConn().Close()
-	return &net.OpError{Op: "dial", Net: "tcp", Addr: conn.RemoteAddr(), Err: fmt.Errorf("TLS handshake: %w", err)}
 }

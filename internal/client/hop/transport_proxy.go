@@ -15,18 +15,19 @@ const (
 	headerBuffer   = 2 << 10 // large bodies bypass it
 )
 
-// ProxyConfig configures a [ProxyTransport]. dona.IngressConfig documents its fields.
+// ProxyConfig configures a [ProxyTransport]. ingress.Config documents its fields.
 type ProxyConfig struct {
-	Transport   http.RoundTripper // a result of [IgnoringEnvironment]
-	TLS         func(service string) *tls.Config
-	IdleTimeout time.Duration
-	Plaintext   func(idleTimeout time.Duration) http.RoundTripper
+	Transport       http.RoundTripper // a result of [IgnoringEnvironment]
+	TLS             func(service string) *tls.Config
+	IdleTimeout     time.Duration
+	MTLSIdleTimeout time.Duration
+	Plaintext       func(idleTimeout time.Duration) http.RoundTripper
 }
 
 // TLSPool is a result of ProxyConfig.Plaintext that can also use TLS.
 type TLSPool interface {
-	// UseTLS is called before the first request. The pool must connect with [Handshake].
-	UseTLS(config *tls.Config)
+	// UseTLS is called before the first request.
+	UseTLS(h *Handshaker)
 }
 
 // ProxyTransport holds a proxy's connections to one service.
@@ -56,7 +57,8 @@ func NewProxyTransport(s *client.Service, c ProxyConfig) ProxyTransport {
 	if config != nil {
 		scheme, config.ServerName, config.NextProtos = "https", cmp.Or(config.ServerName, s.Name()), nil
 	}
-	http1 := newServiceTransport(s, newReusePolicy(idleTimeout, c.http1Pools(config)))
+	handshaker := NewHandshaker(config)
+	http1 := newServiceTransport(s, newReusePolicy(idleTimeout, func(idle time.Duration) http.RoundTripper { return c.http1Pool(handshaker, idle) }))
 	http2 := newServiceTransport(s, proxyHTTP2Pools(config))
 	if c.TLS != nil {
 		http1.choice.Always = false
@@ -66,29 +68,27 @@ func NewProxyTransport(s *client.Service, c ProxyConfig) ProxyTransport {
 		http2.choice = http1.choice
 	}
 	if identity != nil {
-		http1.secureHTTP1(idleTimeout, c.http1Pools(identity))
+		http1.secureHTTP1(identity, max(cmp.Or(c.MTLSIdleTimeout, c.IdleTimeout, MTLSIdleTimeout), 0), c.http1Pool)
 		http2.advertised = proxyHTTP2Pools(identity)
 		http2.unadvertised = http2.advertised
 	}
 	return ProxyTransport{Scheme: scheme, HTTP1: http1, HTTP2: http2}
 }
 
-// http1Pools returns the constructor of HTTP/1.1 pools. config is nil for plaintext.
-func (c ProxyConfig) http1Pools(config *tls.Config) func(time.Duration) http.RoundTripper {
-	return func(idle time.Duration) http.RoundTripper {
-		if c.Plaintext == nil {
-			return proxyHTTP1(config, idle)
-		}
-		pool := c.Plaintext(idle)
-		if config == nil {
-			return IgnoringEnvironment(pool)
-		}
-		if secure, ok := pool.(TLSPool); ok {
-			secure.UseTLS(config)
-			return pool
-		}
-		return proxyHTTP1(config, idle)
+// http1Pool returns a pool with TLS, or without it if h is nil.
+func (c ProxyConfig) http1Pool(h *Handshaker, idleTimeout time.Duration) http.RoundTripper {
+	if c.Plaintext == nil {
+		return proxyHTTP1(h, idleTimeout)
 	}
+	pool := c.Plaintext(idleTimeout)
+	if h == nil {
+		return IgnoringEnvironment(pool)
+	}
+	if secure, ok := pool.(TLSPool); ok {
+		secure.UseTLS(h)
+		return pool
+	}
+	return proxyHTTP1(h, idleTimeout)
 }
 
 // CloseIdleConnections closes those of both protocols, except in an application's own transport.
@@ -111,15 +111,15 @@ func proxyHTTP2(config *tls.Config, idleTimeout time.Duration) *http.Transport {
 		config = config.Clone()
 		config.NextProtos = []string{"h2"}
 	}
-	http2 := proxyHTTP1(config, idleTimeout)
+	http2 := proxyHTTP1(NewHandshaker(config), idleTimeout)
 	http2.DialContext, http2.Protocols = (&net.Dialer{Timeout: connectTimeout}).DialContext, &http.Protocols{}
 	http2.Protocols.SetHTTP2(config != nil)
 	http2.Protocols.SetUnencryptedHTTP2(config == nil)
 	return http2
 }
 
-func proxyHTTP1(config *tls.Config, idleTimeout time.Duration) *http.Transport {
-	t := dialingTLS(direct(idleTimeout), config)
+func proxyHTTP1(h *Handshaker, idleTimeout time.Duration) *http.Transport {
+	t := dialingTLS(direct(idleTimeout), h)
 	t.MaxIdleConnsPerHost, t.DisableCompression = proxyIdleConns, true
 	t.WriteBufferSize = headerBuffer
 	return t

@@ -32,7 +32,7 @@ const (
 
 var trialWait = trialDuration // tests extend it
 
-// reusePolicy decides which HTTP/1.1 requests may use an idle connection.
+// reusePolicy decides which HTTP/1.1 requests may use an idle connection without mTLS.
 //
 // A server may close a connection without notice: uWSGI after each response, others after a
 // few seconds. A request that is sent at that moment is lost, and it cannot be repeated unless
@@ -43,7 +43,7 @@ type reusePolicy struct {
 	single      http.RoundTripper
 	idleTimeout time.Duration
 	newPool     func(idleTimeout time.Duration) http.RoundTripper
-	http2       bool // every request may reuse a connection
+	shared      bool // every request goes to its endpoint's one pool
 
 	yielders sync.Pool // of *yielder
 
@@ -75,15 +75,20 @@ func newReusePolicy(idleTimeout time.Duration, newPool func(time.Duration) http.
 
 // newHTTP2Pools gives each endpoint its own pool, which can be replaced while it has open streams.
 func newHTTP2Pools(newPool func(time.Duration) http.RoundTripper) http.RoundTripper {
-	return &reusePolicy{http2: true, idleTimeout: defaultIdleTimeout, newPool: newPool, endpoints: map[string]*endpointPools{}}
+	return newPoolPerEndpoint(defaultIdleTimeout, newPool)
+}
+
+// newPoolPerEndpoint leaves the decisions about reuse to each endpoint's pool.
+func newPoolPerEndpoint(idleTimeout time.Duration, newPool func(time.Duration) http.RoundTripper) http.RoundTripper {
+	return &reusePolicy{shared: true, idleTimeout: idleTimeout, newPool: newPool, endpoints: map[string]*endpointPools{}}
 }
 
 func (p *reusePolicy) RoundTrip(req *http.Request) (resp *http.Response, err error) {
-	if p.http2 {
+	if p.shared {
 		e, _, _ := p.state(req.URL.Host, true)
 		return e.pooled.RoundTrip(req)
 	}
-	replayable := safeMethod(req.Method) && !reqkind.HasBody(req)
+	replayable := isReplayable(req)
 	e, due, passed := p.state(req.URL.Host, replayable)
 	mayBeBlocked := e.waiting.Add(1) <= maxYielding
 	defer e.waiting.Add(-1)
@@ -109,13 +114,20 @@ func (p *reusePolicy) RoundTrip(req *http.Request) (resp *http.Response, err err
 	return resp, err
 }
 
+func isReplayable(req *http.Request) bool { return safeMethod(req.Method) && !reqkind.HasBody(req) }
+
+// endpointFailed reports whether the error of a round trip is not the caller's own.
+func endpointFailed(req *http.Request, err error) bool {
+	body, _ := req.Body.(*upload)
+	return req.Context().Err() == nil && body.failure() == nil && !invalidRequest(err)
+}
+
 // noteFailure updates an endpoint's trial. In RoundTrip, its defer would enlarge a frame that every waiting request has.
 func (p *reusePolicy) noteFailure(req *http.Request, err error, e *endpointPools, due *reuseTrial) {
-	body, _ := req.Body.(*upload)
-	endpointFailed := req.Context().Err() == nil && body.failure() == nil && !invalidRequest(err)
+	byEndpoint := endpointFailed(req, err)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if endpointFailed {
+	if byEndpoint {
 		e.trial = &reuseTrial{} // another server may have taken the address
 	} else if due != nil {
 		due.next = due.next.Add(-trialInterval) // the caller failed, so the trial is still due
@@ -132,7 +144,10 @@ func (p *reusePolicy) state(address string, replayable bool) (e *endpointPools, 
 		maps.DeleteFunc(p.endpoints, func(_ string, e *endpointPools) bool { return now.Sub(e.used) > max(trialValidity, p.idleTimeout) })
 	}
 	if e = p.endpoints[address]; e == nil {
-		e = &endpointPools{pooled: p.newPool(p.idleTimeout), brief: p.newPool(min(p.idleTimeout, briefIdle)), trial: &reuseTrial{}}
+		e = &endpointPools{pooled: p.newPool(p.idleTimeout), trial: &reuseTrial{}}
+		if !p.shared {
+			e.brief = p.newPool(min(p.idleTimeout, briefIdle))
+		}
 		e.created = inflight.Now()
 		p.endpoints[address] = e
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/proxy/endpoint"
 	"github.com/dodona-project/dodona/cmd/internal/joinapi"
+	"github.com/dodona-project/dodona/internal/client"
 	"github.com/dodona-project/dodona/internal/ingress"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -148,6 +149,8 @@ func (s *Server) serveJoinStatus(w http.ResponseWriter, r *http.Request) {
 		status.Problem = "it is shutting down"
 	case routes.Version == 0, routes.Stale, routes.Problem != nil: // the Service knows the pods better
 		status.Problem = fmt.Sprint("it has no current routing configuration: ", cmp.Or(routes.Problem, errors.New("waiting for a host")))
+	case (*client.Service)(service).Settings().Connection.GetMtlsRequired():
+		status.Problem = "the service requires mTLS, and a joined listener does not give its callers the proxy's identity"
 	default:
 		if err := m.reachEndpoint(service); err != nil {
 			status.Problem = "it cannot reach the application's pods: " + err.Error()

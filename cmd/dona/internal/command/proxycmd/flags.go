@@ -22,6 +22,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/proxy/autotls"
 	"github.com/dodona-project/dodona/cmd/dona/internal/site/sitefile"
 	"github.com/dodona-project/dodona/cmd/internal/certfile"
+	"github.com/dodona-project/dodona/internal/client/hop"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -67,13 +68,13 @@ func (f *proxyFlags) add(fs *pflag.FlagSet) {
 	fs.StringVar(&f.acme.URL, "acme-url", acme.LetsEncryptURL, "directory URL of the ACME CA")
 	fs.StringVar(&f.acme.Email, "acme-email", "", "contact address for the ACME account")
 	fs.StringVar(&f.redirectListen, "redirect-listen", "", "address that redirects HTTP to HTTPS and responds to ACME challenges, such as :80")
-	fs.BoolVar(&f.upstreamTLS, "upstream-tls", false, "connect to endpoints with TLS")
+	fs.BoolVar(&f.upstreamTLS, "upstream-tls", false, "connect with TLS to the endpoints that are not called over mTLS")
 	fs.StringVar(&f.upstreamCA, "upstream-ca", "", "PEM CA bundle for endpoint certificates; implies --upstream-tls (default: system CAs)")
 	fs.StringVar(&f.upstreamName, "upstream-server-name", "", "name in endpoint certificates; implies --upstream-tls (default: the service name)")
-	fs.BoolVar(&f.upstreamSPIFFE, "upstream-spiffe", false, "connect to endpoints with mTLS and require the SPIFFE ID of their service")
+	fs.BoolVar(&f.upstreamSPIFFE, "upstream-spiffe", false, "use mTLS also for endpoints that do not advertise it, and require the SPIFFE ID of their service")
 	fs.BoolVar(&c.Ingress.HTTP2, "upstream-http2", false, "use HTTP/2 to endpoints for all requests, not only gRPC")
 	fs.DurationVar(&c.Ingress.Timeout, "upstream-timeout", limits.InitialUpstreamTimeout, "how long to wait for an endpoint before responding 504; if set, it overrides the service's policy; 0 = no limit")
-	fs.DurationVar(&c.Ingress.IdleTimeout, "upstream-idle-timeout", 1500*time.Millisecond, "how long to keep an idle HTTP/1.1 connection to an endpoint; 0 = do not reuse connections")
+	fs.DurationVar(&c.Ingress.IdleTimeout, "upstream-idle-timeout", 1500*time.Millisecond, "how long to keep an idle HTTP/1.1 connection to an endpoint; unless set, 55s with mTLS; 0 = do not reuse connections")
 	fs.StringSliceVar(&f.failures, "failure-status", nil, "also report these statuses as failures, such as 404, 4xx, 400-403 or NOT_FOUND")
 	fs.StringSliceVar(&f.successes, "success-status", nil, "never report these statuses as failures")
 	fs.BoolVar(&f.outliers, "outlier-ejection", true, "temporarily stop using an endpoint after consecutive failures")
@@ -86,7 +87,7 @@ func (f *proxyFlags) add(fs *pflag.FlagSet) {
 	fs.BoolVar(&f.stickyReplica, "sticky-replica", true, "with --sticky, also keep a visitor on one replica of its variant")
 	fs.StringVar(&f.unitHeader, "unit-header", "", "header whose value keeps a user on one variant")
 	fs.StringVar(&f.unitCookie, "unit-cookie", "", "cookie whose value keeps a user on one variant; --unit-header takes precedence")
-	fs.BoolVar(&f.forwardUnit, "forward-unit", false, "send each request's unit to its endpoint in the header Dona-Forwarded-Unit")
+	fs.BoolVar(&f.forwardUnit, "forward-unit", false, "send each request's unit in the header Dona-Forwarded-Unit also to endpoints that do not advertise mTLS")
 	fs.StringArrayVar(&f.attributeHeaders, "attribute-header", nil, "set a flag attribute from a header, as `NAME=HEADER`; repeatable")
 	fs.StringArrayVar(&f.attributeCookies, "attribute-cookie", nil, "set a flag attribute from a cookie, as `NAME=COOKIE`; repeatable")
 	fs.StringSliceVar(&f.trusted, "trusted-proxy", nil, "IP addresses or CIDR ranges whose X-Forwarded-* headers are kept")
@@ -121,6 +122,9 @@ func (f *proxyFlags) resolve(fs *pflag.FlagSet, activated bool) (err error) {
 	f.cache = dona.WithCacheDir(f.cacheDir)
 	if fs.Changed("cache-dir") && f.cacheDir == "" {
 		f.cache = dona.WithoutCache()
+	}
+	if !fs.Changed("upstream-idle-timeout") {
+		f.config.Ingress.MTLSIdleTimeout = hop.MTLSIdleTimeout
 	}
 	if f.config.Ingress.IdleTimeout == 0 {
 		f.config.Ingress.IdleTimeout = -1 // the SDK reads 0 as its default

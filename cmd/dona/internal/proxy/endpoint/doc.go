@@ -1,6 +1,6 @@
-// Package endpoint is the plaintext HTTP/1.1 client with which dona proxy calls endpoints.
+// Package endpoint is the HTTP/1.1 client with which dona proxy calls endpoints, with or without TLS.
 // Unlike net/http, it runs a request without a body entirely on the caller's goroutine, and
-// an idle connection holds neither a goroutine nor a buffer.
+// an idle connection holds no goroutine, and no buffer apart from those of TLS.
 //
 // It only moves messages. Package dona decides which requests may use an idle connection,
 // when to fail over and what counts as a failure.
@@ -11,5 +11,6 @@ import (
 	"time"
 )
 
-// Transports is the value for ingress.Config.Plaintext. It is nil except on Linux.
+// Transports is the value for ingress.Config.Plaintext. Its results implement hop.TLSPool.
+// It is nil except on Linux.
 var Transports func(idleTimeout time.Duration) http.RoundTripper

@@ -62,7 +62,7 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		err = nil // the endpoint had closed the idle connection
 	}
 	if err == nil {
-		c, err = dial(req.Context(), req.URL.Host)
+		c, err = dial(req.Context(), req.URL.Host, t.handshaker)
 	}
 	if err != nil {
 		if hasBody(req) {
@@ -95,7 +95,7 @@ func (x *exchange) call(req *http.Request) error {
 func (t *transport) begin(ctx context.Context, c *conn) *exchange {
 	x := exchanges.Get().(*exchange)
 	x.transport, x.conn = t, c
-	x.reader.Reset(c.Conn)
+	x.reader.Reset(c.stream)
 	if x.notifier, _ = ctx.(hop.CancelNotifier); x.notifier != nil {
 		x.notifier.OnCancel(c.abort)
 	} else {
@@ -264,7 +264,13 @@ func (l *lenientReader) readHead(req *http.Request) (*http.Response, error) {
 // detached is the body of a 101 response: the connection itself.
 type detached struct {
 	reader io.Reader
-	*conn
+	conn   *conn
 }
 
 func (d *detached) Read(p []byte) (int, error) { return d.reader.Read(p) }
+
+func (d *detached) Write(p []byte) (int, error) { return d.conn.stream.Write(p) }
+
+func (d *detached) CloseWrite() error { return d.conn.stream.CloseWrite() }
+
+func (d *detached) Close() error { return d.conn.Close() }

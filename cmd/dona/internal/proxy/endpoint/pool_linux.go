@@ -1,23 +1,17 @@
 package endpoint
 
 import (
-	"context"
-	"fmt"
-	"net"
 	"net/http"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
-	"github.com/dodona-project/dodona/cmd/internal/socket"
 	"github.com/dodona-project/dodona/internal/client/hop"
 )
 
 const (
-	connectTimeout = 5 * time.Second
-	maxIdle        = 1024 // connections per endpoint
-	sweepInterval  = time.Second
+	maxIdle       = 1024 // connections per endpoint
+	sweepInterval = time.Second
 )
 
 var epoch = time.Now()
@@ -30,34 +24,18 @@ func init() {
 
 // transport pools connections by address, and uses the most recent one first.
 type transport struct {
-	idleTimeout time.Duration // 0 = no reuse
+	idleTimeout time.Duration   // 0 = no reuse
+	handshaker  *hop.Handshaker // nil = plaintext
 
 	mu      sync.Mutex
 	idle    map[string][]*conn
 	sweeper *time.Timer // nil while idle is empty
 }
 
-type conn struct {
-	*socket.Conn
-	address   string
-	abort     func()        // closes it; stored so that a request does not allocate it
-	idleSince time.Duration // since epoch
-}
+var _ hop.TLSPool = (*transport)(nil)
 
-var _ hop.QuietConn = (*socket.Conn)(nil)
-
-func dial(ctx context.Context, address string) (*conn, error) {
-	tcp, err := (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, "tcp", address)
-	if err != nil {
-		return nil, err
-	}
-	adopted, ok := socket.Adopt(tcp).(*socket.Conn)
-	if !ok {
-		_ = tcp.Close()
-		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: fmt.Errorf("cannot register the socket; check the open file limit: %w", syscall.EMFILE)}
-	}
-	return &conn{Conn: adopted, address: address, abort: func() { _ = adopted.Close() }}, nil
-}
+// UseTLS implements hop.TLSPool.
+func (t *transport) UseTLS(h *hop.Handshaker) { t.handshaker = h }
 
 // take returns an idle connection that is still open, or nil. Unless the request can be
 // replayed, it spends a system call to be sure.
@@ -73,10 +51,10 @@ func (t *transport) take(address string, replayable bool) *conn {
 		c := list[last]
 		list[last], t.idle[address] = nil, list[:last]
 		t.mu.Unlock()
-		if !t.expired(c) && (replayable && c.Drained() || c.Quiet()) {
+		if !t.expired(c) && c.usable(!replayable) {
 			return c
 		}
-		c.abort()
+		c.closeIdle()
 	}
 }
 
@@ -88,7 +66,7 @@ func (t *transport) put(c *conn) {
 	defer t.mu.Unlock()
 	list := t.idle[c.address]
 	if len(list) >= maxIdle {
-		c.abort()
+		c.closeIdle()
 		return
 	}
 	t.idle[c.address] = append(list, c)
@@ -106,9 +84,9 @@ func (t *transport) closeIdle(selected func(*conn) bool) {
 	defer t.mu.Unlock()
 	for address, list := range t.idle {
 		t.idle[address] = slices.DeleteFunc(list, func(c *conn) bool {
-			unusable := selected(c) || !c.Drained() && !c.Quiet()
+			unusable := selected(c) || !c.usable(false)
 			if unusable {
-				c.abort()
+				c.closeIdle()
 			}
 			return unusable
 		})

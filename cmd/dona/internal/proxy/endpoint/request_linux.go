@@ -57,7 +57,7 @@ func (x *exchange) send(req *http.Request) error {
 		x.upload = &upload{done: make(chan bool, 1)}
 		w = &x.upload.writer
 	}
-	w.Reset(x.conn.Conn)
+	w.Reset(x.conn.stream)
 	w.Append(func(to []byte) []byte { return appendHead(to, req, x.transport.idleTimeout == 0) })
 	if x.upload == nil {
 		defer w.Release()
