@@ -95,6 +95,27 @@ func TestProxyExportsSpansInTheCallersTrace(t *testing.T) {
 	}
 }
 
+func TestRunExportsItsApplicationsCalls(t *testing.T) {
+	s := newSandbox(t, "curl")
+	collector := otlptest.Listen(t)
+	s.startMTLSHost("web", "pay")
+	s.register("v1", systest.Serve(s, func(http.ResponseWriter, *http.Request) {}))
+	s.expectEndpoints(1, 0)
+	const trace = "4bf92f3577b34da6a3ce929d0e0e4736"
+	s.Write("pay.sh", `until curl -fs -H "traceparent: 00-`+trace+`-00f067aa0ba902b7-01" "$WEB_URL"; do sleep 0.1; done; echo called web; exec sleep 600`)
+	run := s.start("pay", "env OTEL_EXPORTER_OTLP_ENDPOINT=%s dona run pay --identity id-pay --variant v1 --call web -- sh pay.sh", collector.URL)
+	run.WaitForOutput("called web")
+	run.StopWith(syscall.SIGTERM)
+	for _, span := range collector.Spans() {
+		a := otlptest.Attributes(span.Attributes)
+		isCall := a["dona.service"] == "web" && a["dona.variant"] == "v1"
+		if isCall && fmt.Sprintf("%x", span.TraceId) == trace && collector.Resource()["service.name"] == "pay" {
+			return
+		}
+	}
+	t.Errorf("the call is not among the spans of %v: %v", collector.Resource(), collector.Spans())
+}
+
 func TestFrozenCollectorCostsNoRequest(t *testing.T) {
 	s := newSandbox(t)
 	frozen, err := net.Listen("tcp", "127.0.0.1:0") // never accepts
