@@ -95,6 +95,7 @@ func translate(s *donav1.ConfigSnapshot) *config {
 	if regional := plan.ByRegion(s.Plan); regional != nil {
 		c.plan, c.byRegion = regional, true
 	}
+	c.checkConnection(s)
 	resident := c.addEndpoints(s)
 	weights := c.addLastResort(s)
 	if !resident && len(c.resorts) == 0 && len(s.GetResidency().GetAllowedRegions()) > 0 {
@@ -136,7 +137,7 @@ func convert(s *donav1.ConfigSnapshot, by *donav1.Plan, all []*donav1.Endpoint) 
 		}
 		resident = true
 		weight := float64(plan.WeightsOf(by, e))
-		if weight == 0 || slices.Contains(s.QuarantinedVariants, e.Variant) {
+		if weight == 0 || slices.Contains(s.QuarantinedVariants, e.Variant) || requiresMTLS(s.Connection, e) {
 			continue
 		}
 		// Most clients reject the whole resource if it contains a DNS name.
