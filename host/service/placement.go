@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/internal/alarm"
+	"github.com/dodona-project/dodona/host/residency/exposure"
 	"github.com/dodona-project/dodona/host/residency/regions"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
@@ -44,6 +45,9 @@ func registrationOf(e *statev1.EndpointState, after uint64) *statev1.PastRegistr
 // place completes the record of a registration. was is the one that it replaces, or nil.
 func place(tx store.Tx, table *regions.Table, service string, was, next *statev1.EndpointState, after uint64) error {
 	next.Misplaced, next.AfterVersion = table.Excludes(next.Endpoint), &after
+	if err := exposure.Replace(tx, exposure.Of(service, was), exposure.Of(service, next)); err != nil {
+		return err
+	}
 	stays := was != nil && was.Endpoint.Region == next.Endpoint.Region && was.Endpoint.Address == next.Endpoint.Address
 	if stays {
 		next.AfterVersion = was.AfterVersion
@@ -60,6 +64,9 @@ func place(tx store.Tx, table *regions.Table, service string, was, next *statev1
 
 // unplace remembers where an endpoint was that is leaving. version is that of its record.
 func unplace(tx store.Tx, service string, old *statev1.EndpointState, version uint64) error {
+	if err := exposure.Replace(tx, exposure.Of(service, old), exposure.Exposure{}); err != nil {
+		return err
+	}
 	table, err := loadRegions(tx)
 	if err != nil || table == nil {
 		return err

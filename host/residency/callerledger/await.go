@@ -36,6 +36,9 @@ func AwaitOpenGaps(ctx context.Context, st store.Store, endMS, issuedMS int64) (
 	})
 	for i := range gaps {
 		gap := &gaps[i]
+		if gap.Reason == residency.Exposed && gap.ToMS < issuedMS { // it has ended, and awaits its entry
+			continue
+		}
 		gap.FromMS, gap.ToMS = min(gap.FromMS, issuedMS), issuedMS
 		gap.LongestMS = min(gap.LongestMS, uint64(gap.ToMS-gap.FromMS))
 	}

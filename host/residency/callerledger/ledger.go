@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/dodona-project/dodona/host/residency/exposure"
 	"github.com/dodona-project/dodona/host/residency/regions"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
@@ -160,8 +161,9 @@ func (l *Ledger) ReportedThrough() (unixMS int64) {
 	return unixMS
 }
 
-// OpenGaps lists the callers that are not accounted for beyond endMS. The spans end at the
-// transaction's time. Read the audit log afterwards, so that a gap that closes meanwhile is not missed.
+// OpenGaps lists the callers that are not accounted for beyond endMS, and the exposures that are not
+// in the audit log. The spans of open gaps end at the transaction's time.
+// Read the audit log afterwards, so that a gap that closes meanwhile is not missed.
 func (l *Ledger) OpenGaps(tx store.ReadTx, endMS int64) ([]residency.Gap, error) {
 	var gaps []residency.Gap
 	for _, c := range l.callers {
@@ -183,8 +185,12 @@ func (l *Ledger) OpenGaps(tx store.ReadTx, endMS int64) ([]residency.Gap, error)
 		}
 		gaps = append(gaps, slices.DeleteFunc(parts, func(part residency.Gap) bool { return part.FromMS > endMS })...)
 	}
-	hosts, err := l.openHostGaps(tx)
-	return append(limitGaps(gaps), hosts...), err
+	hosts, hostsErr := l.openHostGaps(tx)
+	exposed, err := exposure.Gaps(tx, endMS)
+	if len(exposed) > maxOpenGaps {
+		exposed = mergeGaps(exposed)
+	}
+	return slices.Concat(limitGaps(gaps), hosts, exposed), cmp.Or(hostsErr, err)
 }
 
 // limitGaps merges a long list, first by service and then regardless of it. Risks stay apart.

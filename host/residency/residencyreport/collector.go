@@ -35,7 +35,7 @@ func NewCollector(x *attestindex.Index) *Collector {
 		c.asked.ToMS = min(c.asked.ToMS, x.Asked.ToUnix*1000+999)
 	}
 	for _, g := range x.OpenGaps {
-		c.chain(attest.HostChain).addGap(g, true)
+		c.chain(attest.HostChain).addGap(g, g.Reason != residency.Exposed || g.ToMS >= x.IssuedMS)
 	}
 	return c
 }
@@ -96,6 +96,7 @@ func (c *Collector) Report(boundary string) (*Report, error) {
 	}
 	slices.SortFunc(r.Flows, compareFlows)
 	r.addRules(x, changes, max(r.FromMS, c.knownMS))
+	r.placeExposures()
 	slices.SortFunc(r.Gaps, compareGaps)
 	r.Gaps = withoutCovered(r.Gaps)
 	if boundary != "" && len(r.subjects()) == 0 {

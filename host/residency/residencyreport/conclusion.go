@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/dodona-project/dodona/internal/protocol/residency"
 	"github.com/dodona-project/dodona/sdk/attest"
 )
 
@@ -75,18 +76,19 @@ func (r *Report) conclude() {
 			continue
 		}
 		r.Complete = false
-		if g.Risk.MayLeave() && !elsewhere {
+		if g.Risk.MayLeave() && !elsewhere && !g.staysInside(subjects) {
 			c.unseen = append(c.unseen, g)
 		}
 	}
 	r.MayHaveLeft = len(c.unseen) > 0 || slices.ContainsFunc(r.Flows, r.mayHaveLeft)
 	if len(subjects) == 0 && r.Totals.Bounded == 0 {
 		r.Verdict, r.Complete = Unknown, false
-		r.Conclusion = "The records show no boundary in this period, so this report cannot tell that calls stayed inside one."
+		const noBoundary = "The records show no boundary in this period, so this report cannot tell that calls stayed inside one."
+		r.Conclusion = strings.Join(append([]string{noBoundary}, c.exposures()...), " ")
 		return
 	}
 	r.Verdict = c.verdict()
-	r.Conclusion = strings.Join(slices.Concat(c.findings(), c.unseenCalls(), c.doubts(), c.coverage()), " ")
+	r.Conclusion = strings.Join(slices.Concat(c.findings(), c.unseenCalls(), c.exposures(), c.doubts(), c.coverage()), " ")
 }
 
 func (c conclusion) verdict() Verdict {
@@ -170,6 +172,8 @@ func (c conclusion) unseenCalls() []string {
 		sentence = fmt.Sprintf("No region was defined %s, so no call was restricted.", c.during(g))
 	case g.Reason == gapNoBoundary:
 		sentence = fmt.Sprintf("Boundary %s did not exist %s.", g.Boundary, c.during(g))
+	case g.Reason == residency.Exposed:
+		sentence = fmt.Sprintf("Direct connections to %s may have left unseen %s.", g.Caller, c.during(g))
 	case caller != "":
 		sentence = fmt.Sprintf("Calls from %s may have left unseen %s.", caller, c.during(g))
 	default:
@@ -222,7 +226,7 @@ func (c conclusion) coverage() (sentences []string) {
 		sentences = append(sentences, "The totals are a minimum, because the record has gaps.")
 	}
 	if c.Verdict == Contained && c.Totals.Open > 0 {
-		sentences = append(sentences, "So did the streams that had not ended, which the total may omit.")
+		sentences = append(sentences, "So did the streams and TCP connections that had not ended, which the total may omit.")
 	}
 	if c.exceedsPeriod(c.bounded) {
 		sentences = append(sentences, "Calls are summed in intervals, so the totals are those of "+spanText(c.bounded)+" UTC.")

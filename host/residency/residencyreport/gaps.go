@@ -21,6 +21,8 @@ type Gap struct {
 	Count        uint64           `json:"count,omitempty"`
 	LongestMS    uint64           `json:"longest_ms,omitempty"`
 	Span                          // from its first occurrence in the period to its last
+
+	exposedIn string // the boundary of an exposed application, if that is certain
 }
 
 // The reasons that are not rows of residency.gap entries.
@@ -58,6 +60,8 @@ func (g Gap) Subject() string {
 	switch caller := g.callerText(); {
 	case g.Reason == gapNoBoundary:
 		return "boundary " + g.Boundary
+	case g.Reason == residency.Exposed:
+		return g.exposureText()
 	case caller != "" && g.Service != "":
 		return caller + " calling " + g.Service
 	default:

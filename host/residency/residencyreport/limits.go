@@ -10,7 +10,7 @@ import (
 // notProvable lists the limits that no gap shows.
 func (r *Report) notProvable(chains []attestset.Chain, hasNonce bool) []string {
 	limits := []string{
-		"Where other traffic went. Databases, queues, logs and direct connections do not use Dodona. Its servers' own health probes and rehearsals are not counted either.",
+		"Where other traffic went. A connection to a database, a queue or any other server is recorded only if its caller made it through Dodona. Replication, logs and Dodona's own health probes and rehearsals are not counted.",
 		"That every customer entered through the right region. A boundary applies from the first caller inside it.",
 		"That a network is physically where its region's name says, or that an address still belonged to the instance that registered it.",
 		"That callers reported truthfully, or that none ran from its disk cache without ever reaching Dodona.",

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/dodona-project/dodona/internal/protocol/residency"
 )
 
 // Findings returns a line for each flow that left or is unproven, the most serious first.
@@ -21,9 +23,15 @@ func (r *Report) Findings() (lines []string) {
 	return lines
 }
 
-// GapSummaries returns a line for each reason and risk of a gap.
+// GapSummaries returns a line for each reason and risk of a gap, and for each exposed application.
 func (r *Report) GapSummaries() (lines []string) {
 	for _, group := range r.gapGroups() {
+		if group.Reason == residency.Exposed {
+			for _, g := range group.Gaps {
+				lines = append(lines, fmt.Sprintf("Reachable without mTLS: %s, %s UTC. %s.", g.Subject(), spanText(g.Span), g.Effect()))
+			}
+			continue
+		}
 		first := group.Gaps[0]
 		line := group.Title + ": "
 		if subject := first.Subject(); subject != "" {

@@ -38,6 +38,7 @@ func Loops(o Options) []loop.Loop {
 		loop.New("revoked endpoints", o.evictRevoked),
 		loop.New("regions", o.followRegions),
 		loop.New("crossings", o.followCrossings),
+		loop.New("exposures", o.auditExposures),
 		loop.New("collector", o.removeInactive),
 	}
 }

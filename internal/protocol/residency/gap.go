@@ -84,6 +84,10 @@ const (
 	Rejected Reason = "rejected"
 )
 
+// Exposed is an application that other machines could reach around mTLS, so that its callers need not
+// have used Dodona. Caller is its service, CallerRegion its region, and Instance that address.
+const Exposed Reason = "exposed"
+
 // The reasons that concern the hosts and their store. Count has no meaning, except for LostReports.
 const (
 	OlderHost      Reason = "older_host"          // a host neither enforced boundaries nor counted calls

@@ -111,6 +111,9 @@ func adviceFor(r *residencyreport.Report) string {
 		if g.Open && g.Reason == residency.NoAccount {
 			return "; upgrade the proxies and SDKs that do not confirm their totals"
 		}
+		if g.Open && g.Reason == residency.Exposed {
+			return "; " + g.Subject() + " can still be reached without mTLS, so make it listen only on loopback"
+		}
 		endMS = max(endMS, g.ToMS)
 	}
 	if endMS == 0 || endMS >= r.ToMS {
