@@ -45,7 +45,13 @@ type rehearsalConfig struct {
 func (rehearsalAnalysis) Configure(context.Context, rehearsalConfig) error { return nil }
 
 func (rehearsalAnalysis) Evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.EvaluateReply, error) {
-	o := rehearsal.Options{Transport: fetch.NewTransport(dialEndpoint)}
+	dial, err := fetch.WithMTLS(dialEndpoint, req.GetService(), req.GetRehearsal())
+	if err != nil {
+		reply := rehearsal.Missing(err.Error())
+		reply.State = req.State
+		return reply, nil
+	}
+	o := rehearsal.Options{Transport: fetch.NewTransport(dial)}
 	if rehearse.HasOwnSecret(req.GetQuery(), req.GetService()) {
 		c, _ := plugin.Config[rehearsalConfig](ctx)
 		o.Secret = c.LoginSecret

@@ -50,7 +50,8 @@ type planes struct {
 func (h *Host) wire() error {
 	c, st := h.config, h.store
 	p := &planes{strategies: adapter.NewStrategies(h.plugins.Host)}
-	probes, analyzers := adapter.NewProbes(h.plugins.Host), analysis.New(h.plugins.Host)
+	analysisCaller := adapter.NewAnalyses(h.plugins.Host, h.identity.Issuer())
+	probes, analyzers := adapter.NewProbes(h.plugins.Host), analysis.New(analysisCaller)
 
 	kept := h.rules.Store()      // for whatever reads or changes a rule
 	actions := audit.Guard(kept) // for writes that carry an audit entry
@@ -133,7 +134,8 @@ func (h *Host) wire() error {
 		Presence: callerledger.New(st.Store, st.Audit, st.Cluster),
 		Alarms:   h.alarms.BySource,
 		Evaluations: &evaluation.Service{
-			Store: actions, Audit: st.Audit, Rollouts: rollouts, Plugins: h.plugins.Host, Endpoints: plane.Targets, ProbeTimeout: c.CheckTimeout,
+			Store: actions, Audit: st.Audit, Rollouts: rollouts, Plugins: h.plugins.Host, Analyses: analysisCaller,
+			Endpoints: plane.Targets, ProbeTimeout: c.CheckTimeout,
 		},
 	}
 	tracker := callerhealth.NewTracker(st.Store, st.HostID, callerhealth.Services{

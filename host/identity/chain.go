@@ -98,6 +98,8 @@ func (i *Issuer) substitute(record *statev1.Authorities) *CA {
 	return g
 }
 
+var errUntrustedCA = refusal.New(refusal.Precondition, "this host does not issue identities, because its CA is not in its trust bundle; get the identity from your own PKI, or set identity.ca_cert to an intermediate CA from it")
+
 // bundleFor returns the bundle to send with a new SVID. It rejects an SVID that this
 // host would not accept, because the caller would replace a working identity with it.
 func (i *Issuer) bundleFor(v *view, leaf *Leaf) ([]byte, error) {
@@ -121,7 +123,7 @@ func (i *Issuer) bundleFor(v *view, leaf *Leaf) ([]byte, error) {
 		return nil, err
 	}
 	if verifyChain(chain, trusted.X509Authorities(), leaf.NotAfter) != nil {
-		return nil, refusal.New(refusal.Precondition, "this host does not issue identities, because its CA is not in its trust bundle; get the identity from your own PKI, or set identity.ca_cert to an intermediate CA from it")
+		return nil, errUntrustedCA
 	}
 	if verifyChain(host.Certificates, v.bundle, i.o.Wall()) != nil { // the caller must be able to verify the host
 		return certsPEM(appendNew(trusted.X509Authorities(), v.bundle...)), nil //nolint:nilerr // the error only selects the bundle

@@ -21,6 +21,9 @@ const (
 	Host    Kind = "host"    // host/<id>
 
 	Controller Kind = "controller" // controller/<name>
+
+	// Rehearsal is rehearsal/<service>. ParseID rejects it, so it has no role, token or renewal.
+	Rehearsal Kind = "rehearsal"
 )
 
 // MaxIDLen bounds a SPIFFE ID, in bytes.

@@ -21,7 +21,7 @@ const (
 func (p *page) isUnnamed() bool { return strings.HasPrefix(p.Url, "/") }
 
 // ProtocolAdvice is part of the detail if stable does not speak HTTP/1.
-const ProtocolAdvice = "it does not speak plain HTTP/1.1; gRPC, HTTP/2 and TLS services are judged only by their traffic"
+const ProtocolAdvice = "it does not speak HTTP/1.1; services with gRPC, HTTP/2 or their own TLS are judged only by their traffic"
 
 // adviceFor returns "" unless a response shows why stable served no page.
 func adviceFor(stable *fetch.View) string {

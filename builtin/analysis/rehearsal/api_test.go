@@ -63,7 +63,7 @@ func TestAdviceForAPIs(t *testing.T) {
 		}
 	}}
 	tr := &trial{stable: http2, canary: http2, unnamed: true}
-	expect(t, tr.run(t), pass, "does not speak plain HTTP/1.1")
+	expect(t, tr.run(t), pass, "does not speak HTTP/1.1")
 	if tr.took > 5*time.Second {
 		t.Errorf("took %s of virtual time", tr.took)
 	}

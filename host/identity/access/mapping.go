@@ -73,6 +73,9 @@ func readRule(item strict.Value, trustDomain string) (r rule) {
 				if err != nil || !strings.HasPrefix(id, "spiffe://"+trustDomain+"/") {
 					return fmt.Errorf("must be a SPIFFE ID that starts with spiffe://%s/, got %s", trustDomain, limits.Quote(id))
 				}
+				if identity.IsRehearsal(sample) {
+					return fmt.Errorf("is the path of a rehearsal, which cannot have a role, got %s", limits.Quote(id))
+				}
 				if _, err := identity.ParseID(sample.String()); err == nil && strings.Contains(id, "*") {
 					return fmt.Errorf("is a pattern for Dodona's own ID paths, which must be listed individually, got %s", limits.Quote(id))
 				}
@@ -111,9 +114,10 @@ func readRule(item strict.Value, trustDomain string) (r rule) {
 }
 
 // Lookup returns the grant of the exact rule for an ID, or else of the first matching
-// pattern, or nil. Patterns never change the role of one of Dodona's own ID paths.
+// pattern, or nil. Patterns never change the role of one of Dodona's own ID paths, and no
+// rule gives a role to a rehearsal.
 func (m *Mapping) Lookup(peer spiffeid.ID) (*Grant, error) {
-	if m == nil {
+	if m == nil || identity.IsRehearsal(peer) {
 		return nil, nil
 	}
 	if r, ok := m.exact[peer.String()]; ok {

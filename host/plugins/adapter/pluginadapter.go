@@ -1,5 +1,5 @@
-// Package adapter adapts strategy and probe plugins to the interfaces that the
-// planners, the health checker and the API use. Package host connects them.
+// Package adapter adapts strategy, probe and analysis plugins to the interfaces that the
+// planners, the health checker, rollouts and the API use. Package host connects them.
 package adapter
 
 import (

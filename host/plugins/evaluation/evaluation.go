@@ -28,6 +28,7 @@ import (
 	"github.com/dodona-project/dodona/internal/spec/querylint"
 	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	"github.com/dodona-project/dodona/plugins"
+	"github.com/dodona-project/dodona/plugins/analysis"
 	"github.com/dodona-project/dodona/plugins/trial"
 	"github.com/dodona-project/dodona/plugins/trial/replay"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -48,6 +49,7 @@ type Service struct {
 	Audit    *audit.Log
 	Rollouts *rollout.Controller
 	Plugins  *plugins.Host
+	Analyses analysis.Caller // carries the calls of a dry run to Plugins
 
 	// For probes.
 	Endpoints    func(tx store.ReadTx, service string) ([]healthcheck.Target, error)
@@ -198,10 +200,10 @@ func (o *operation) addDryRun(ctx context.Context, in input) {
 			return result
 		}
 		_ = o.Plugins.Await(ctx, plugins.KindAnalysis, q.Provider) // it starts on first use; the call reports a failure
-		reply := trial.Evaluate(ctx, o.Plugins, req)
+		reply := trial.Evaluate(ctx, o.Analyses, req)
 		if recent != nil && reply.Verdict == donav1.Verdict_VERDICT_PASS {
 			expand(recent)
-			latest := trial.Evaluate(ctx, o.Plugins, recent)
+			latest := trial.Evaluate(ctx, o.Analyses, recent)
 			if stopped := querylint.Stopped(q, latest.Detail); stopped != "" || latest.BackendError {
 				reply.Verdict, reply.Detail = donav1.Verdict_VERDICT_MISSING, cmp.Or(stopped, latest.Detail)
 			}

@@ -61,6 +61,7 @@ func (c *Controller) DryRunRequests(tx store.ReadTx, spec *donav1.StartRolloutRe
 	canary, canaryErr := c.variants.Addresses(tx, spec.Service, r.Spec.CanaryVariant)
 	stable, stableErr := c.variants.Addresses(tx, spec.Service, r.Spec.StableVariant)
 	shared.DryRun, shared.CanaryAddresses, shared.StableAddresses = true, canary, stable
+	mtlsErr := c.addMTLSAddresses(tx, shared)
 	for i, q := range spec.Analysis {
 		req := proto.CloneOf(shared)
 		if req.Query = asked(spec, i); !live {
@@ -68,7 +69,7 @@ func (c *Controller) DryRunRequests(tx store.ReadTx, spec *donav1.StartRolloutRe
 		}
 		requests = append(requests, req)
 	}
-	return requests, cmp.Or(err, canaryErr, stableErr)
+	return requests, cmp.Or(err, canaryErr, stableErr, mtlsErr)
 }
 
 // servingVariant returns the variant with the most traffic, or "" if the service has none.

@@ -227,7 +227,7 @@ func (c *Controller) request(tx store.ReadTx, key evalKey, r *statev1.Rollout, s
 
 // addTargets adds what a check requires to send requests of its own to the variants.
 func (c *Controller) addTargets(tx store.ReadTx, req *pluginv1.EvaluateRequest, spec *donav1.StartRolloutRequest) error {
-	var errs [5]error
+	var errs [6]error
 	var apart bool
 	addresses := func(variant, other string) (list []string, err error) {
 		if rehearse.IsCheck(req.Query) {
@@ -244,6 +244,7 @@ func (c *Controller) addTargets(tx store.ReadTx, req *pluginv1.EvaluateRequest, 
 	if apart && req.Rehearsal != nil { // it would measure the host's distance from each variant
 		req.Rehearsal.Accepted = append(req.Rehearsal.Accepted, classify.Slow.String())
 	}
+	errs[5] = c.addMTLSAddresses(tx, req)
 	return cmp.Or(errs[:]...)
 }
 

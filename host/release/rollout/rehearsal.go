@@ -3,6 +3,7 @@ package rollout
 import (
 	"cmp"
 	"fmt"
+	"net"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -80,6 +81,28 @@ func (c *Controller) rehearsalInput(tx store.ReadTx, service string, spec *donav
 	in.Explore = cmp.Or(in.Explore, mode)
 	in.ExplorePages = cmp.Or(in.ExplorePages, limit)
 	return in, cmp.Or(listErr, acceptedErr, exploreErr)
+}
+
+// addMTLSAddresses marks those of a request's addresses that a rehearsal must reach with mTLS.
+func (c *Controller) addMTLSAddresses(tx store.ReadTx, req *pluginv1.EvaluateRequest) error {
+	if req.Rehearsal == nil || c.variants.Fleet == nil {
+		return nil
+	}
+	advertised := map[string]bool{}
+	for _, variant := range []string{req.CanaryVariant, req.StableVariant} {
+		instances, err := c.variants.Fleet.Instances(tx, req.Service, variant)
+		if err != nil {
+			return err
+		}
+		for _, instance := range instances {
+			host, port, err := net.SplitHostPort(instance.GetEndpoint().GetAddress())
+			if err == nil && instance.Endpoint.Mtls {
+				advertised[net.JoinHostPort(host, port)] = true // as in the request
+			}
+		}
+	}
+	req.Rehearsal.MtlsAddresses = slices.DeleteFunc(union(req.CanaryAddresses, req.StableAddresses), func(address string) bool { return !advertised[address] })
+	return nil
 }
 
 func union(first, second []string) []string {

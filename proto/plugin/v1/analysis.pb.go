@@ -263,8 +263,12 @@ type Rehearsal struct {
 	LoginPaths      []string         `protobuf:"bytes,9,rep,name=login_paths,json=loginPaths,proto3" json:"login_paths,omitempty"`         // with login: rehearse_paths, which are also opened while logged in
 	ExplorePages    uint32           `protobuf:"varint,10,opt,name=explore_pages,json=explorePages,proto3" json:"explore_pages,omitempty"` // how many pages links and sitemaps may add; 0 = 40
 	Inspect         bool             `protobuf:"varint,11,opt,name=inspect,proto3" json:"inspect,omitempty"`                               // a changed JSON field or lost authentication is a difference
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The addresses of both variants that advertise mTLS. Send them nothing in plaintext.
+	MtlsAddresses []string `protobuf:"bytes,12,rep,name=mtls_addresses,json=mtlsAddresses,proto3" json:"mtls_addresses,omitempty"`
+	// For mtls_addresses. Only the built-in rehearsal gets it, and no record of a request has it.
+	Identity      *RehearsalIdentity `protobuf:"bytes,13,opt,name=identity,proto3" json:"identity,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Rehearsal) Reset() {
@@ -374,6 +378,89 @@ func (x *Rehearsal) GetInspect() bool {
 	return false
 }
 
+func (x *Rehearsal) GetMtlsAddresses() []string {
+	if x != nil {
+		return x.MtlsAddresses
+	}
+	return nil
+}
+
+func (x *Rehearsal) GetIdentity() *RehearsalIdentity {
+	if x != nil {
+		return x.Identity
+	}
+	return nil
+}
+
+// A short-lived SVID, spiffe://TRUST_DOMAIN/rehearsal/SERVICE, which only that service admits.
+type RehearsalIdentity struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	CertificatePem []byte                 `protobuf:"bytes,1,opt,name=certificate_pem,json=certificatePem,proto3" json:"certificate_pem,omitempty"`
+	KeyPem         []byte                 `protobuf:"bytes,2,opt,name=key_pem,json=keyPem,proto3" json:"key_pem,omitempty"`
+	BundlePem      []byte                 `protobuf:"bytes,3,opt,name=bundle_pem,json=bundlePem,proto3" json:"bundle_pem,omitempty"` // verifies the endpoints
+	Error          string                 `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`                          // why the host could not issue it; the other fields are then empty
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *RehearsalIdentity) Reset() {
+	*x = RehearsalIdentity{}
+	mi := &file_plugin_v1_analysis_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RehearsalIdentity) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RehearsalIdentity) ProtoMessage() {}
+
+func (x *RehearsalIdentity) ProtoReflect() protoreflect.Message {
+	mi := &file_plugin_v1_analysis_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RehearsalIdentity.ProtoReflect.Descriptor instead.
+func (*RehearsalIdentity) Descriptor() ([]byte, []int) {
+	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *RehearsalIdentity) GetCertificatePem() []byte {
+	if x != nil {
+		return x.CertificatePem
+	}
+	return nil
+}
+
+func (x *RehearsalIdentity) GetKeyPem() []byte {
+	if x != nil {
+		return x.KeyPem
+	}
+	return nil
+}
+
+func (x *RehearsalIdentity) GetBundlePem() []byte {
+	if x != nil {
+		return x.BundlePem
+	}
+	return nil
+}
+
+func (x *RehearsalIdentity) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 // The calls to one variant that clients reported to the hosts.
 type Window struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -388,7 +475,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_plugin_v1_analysis_proto_msgTypes[2]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -400,7 +487,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_plugin_v1_analysis_proto_msgTypes[2]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -413,7 +500,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{2}
+	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Window) GetRequests() uint64 {
@@ -470,7 +557,7 @@ type EvaluateReply struct {
 
 func (x *EvaluateReply) Reset() {
 	*x = EvaluateReply{}
-	mi := &file_plugin_v1_analysis_proto_msgTypes[3]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -482,7 +569,7 @@ func (x *EvaluateReply) String() string {
 func (*EvaluateReply) ProtoMessage() {}
 
 func (x *EvaluateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_plugin_v1_analysis_proto_msgTypes[3]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -495,7 +582,7 @@ func (x *EvaluateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvaluateReply.ProtoReflect.Descriptor instead.
 func (*EvaluateReply) Descriptor() ([]byte, []int) {
-	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{3}
+	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *EvaluateReply) GetVerdict() v1.Verdict {
@@ -578,7 +665,7 @@ type RolloutRecords struct {
 
 func (x *RolloutRecords) Reset() {
 	*x = RolloutRecords{}
-	mi := &file_plugin_v1_analysis_proto_msgTypes[4]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -590,7 +677,7 @@ func (x *RolloutRecords) String() string {
 func (*RolloutRecords) ProtoMessage() {}
 
 func (x *RolloutRecords) ProtoReflect() protoreflect.Message {
-	mi := &file_plugin_v1_analysis_proto_msgTypes[4]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -603,7 +690,7 @@ func (x *RolloutRecords) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutRecords.ProtoReflect.Descriptor instead.
 func (*RolloutRecords) Descriptor() ([]byte, []int) {
-	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{4}
+	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RolloutRecords) GetRollouts() []*RolloutRecord {
@@ -627,7 +714,7 @@ type RolloutRecord struct {
 
 func (x *RolloutRecord) Reset() {
 	*x = RolloutRecord{}
-	mi := &file_plugin_v1_analysis_proto_msgTypes[5]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -639,7 +726,7 @@ func (x *RolloutRecord) String() string {
 func (*RolloutRecord) ProtoMessage() {}
 
 func (x *RolloutRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_plugin_v1_analysis_proto_msgTypes[5]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -652,7 +739,7 @@ func (x *RolloutRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutRecord.ProtoReflect.Descriptor instead.
 func (*RolloutRecord) Descriptor() ([]byte, []int) {
-	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{5}
+	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RolloutRecord) GetId() string {
@@ -700,7 +787,7 @@ type StepRecord struct {
 
 func (x *StepRecord) Reset() {
 	*x = StepRecord{}
-	mi := &file_plugin_v1_analysis_proto_msgTypes[6]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -712,7 +799,7 @@ func (x *StepRecord) String() string {
 func (*StepRecord) ProtoMessage() {}
 
 func (x *StepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_plugin_v1_analysis_proto_msgTypes[6]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -725,7 +812,7 @@ func (x *StepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepRecord.ProtoReflect.Descriptor instead.
 func (*StepRecord) Descriptor() ([]byte, []int) {
-	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{6}
+	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *StepRecord) GetRequest() *EvaluateRequest {
@@ -752,7 +839,7 @@ type ValueRange struct {
 
 func (x *ValueRange) Reset() {
 	*x = ValueRange{}
-	mi := &file_plugin_v1_analysis_proto_msgTypes[7]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -764,7 +851,7 @@ func (x *ValueRange) String() string {
 func (*ValueRange) ProtoMessage() {}
 
 func (x *ValueRange) ProtoReflect() protoreflect.Message {
-	mi := &file_plugin_v1_analysis_proto_msgTypes[7]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -777,7 +864,7 @@ func (x *ValueRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueRange.ProtoReflect.Descriptor instead.
 func (*ValueRange) Descriptor() ([]byte, []int) {
-	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{7}
+	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ValueRange) GetMin() float64 {
@@ -827,7 +914,7 @@ const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"\adry_run\x18\x13 \x01(\bR\x06dryRun\x122\n" +
 	"\trehearsal\x18\x14 \x01(\v2\x14.plugin.v1.RehearsalR\trehearsal\x12\x12\n" +
 	"\x04site\x18\x15 \x01(\tR\x04site\x12'\n" +
-	"\x0fafter_promotion\x18\x16 \x01(\bR\x0eafterPromotion\"\x8a\x03\n" +
+	"\x0fafter_promotion\x18\x16 \x01(\bR\x0eafterPromotion\"\xeb\x03\n" +
 	"\tRehearsal\x12#\n" +
 	"\x05pages\x18\x01 \x03(\v2\r.dona.v1.PageR\x05pages\x12\x18\n" +
 	"\aexclude\x18\x02 \x03(\tR\aexclude\x12\x1a\n" +
@@ -841,7 +928,15 @@ const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"loginPaths\x12#\n" +
 	"\rexplore_pages\x18\n" +
 	" \x01(\rR\fexplorePages\x12\x18\n" +
-	"\ainspect\x18\v \x01(\bR\ainspect\"o\n" +
+	"\ainspect\x18\v \x01(\bR\ainspect\x12%\n" +
+	"\x0emtls_addresses\x18\f \x03(\tR\rmtlsAddresses\x128\n" +
+	"\bidentity\x18\r \x01(\v2\x1c.plugin.v1.RehearsalIdentityR\bidentity\"\x8a\x01\n" +
+	"\x11RehearsalIdentity\x12'\n" +
+	"\x0fcertificate_pem\x18\x01 \x01(\fR\x0ecertificatePem\x12\x17\n" +
+	"\akey_pem\x18\x02 \x01(\fR\x06keyPem\x12\x1d\n" +
+	"\n" +
+	"bundle_pem\x18\x03 \x01(\fR\tbundlePem\x12\x14\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"o\n" +
 	"\x06Window\x12\x1a\n" +
 	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x16\n" +
 	"\x06errors\x18\x02 \x01(\x04R\x06errors\x12\x19\n" +
@@ -897,52 +992,54 @@ func file_plugin_v1_analysis_proto_rawDescGZIP() []byte {
 	return file_plugin_v1_analysis_proto_rawDescData
 }
 
-var file_plugin_v1_analysis_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_plugin_v1_analysis_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_plugin_v1_analysis_proto_goTypes = []any{
 	(*EvaluateRequest)(nil),       // 0: plugin.v1.EvaluateRequest
 	(*Rehearsal)(nil),             // 1: plugin.v1.Rehearsal
-	(*Window)(nil),                // 2: plugin.v1.Window
-	(*EvaluateReply)(nil),         // 3: plugin.v1.EvaluateReply
-	(*RolloutRecords)(nil),        // 4: plugin.v1.RolloutRecords
-	(*RolloutRecord)(nil),         // 5: plugin.v1.RolloutRecord
-	(*StepRecord)(nil),            // 6: plugin.v1.StepRecord
-	(*ValueRange)(nil),            // 7: plugin.v1.ValueRange
-	nil,                           // 8: plugin.v1.StepRecord.ValuesEntry
-	(*v1.AnalysisQuery)(nil),      // 9: dona.v1.AnalysisQuery
-	(*timestamppb.Timestamp)(nil), // 10: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 11: google.protobuf.Duration
-	(*v1.Comparison)(nil),         // 12: dona.v1.Comparison
-	(*v1.Page)(nil),               // 13: dona.v1.Page
-	(*v1.ExploreLogin)(nil),       // 14: dona.v1.ExploreLogin
-	(v1.Verdict)(0),               // 15: dona.v1.Verdict
-	(v1.RolloutStatus_State)(0),   // 16: dona.v1.RolloutStatus.State
+	(*RehearsalIdentity)(nil),     // 2: plugin.v1.RehearsalIdentity
+	(*Window)(nil),                // 3: plugin.v1.Window
+	(*EvaluateReply)(nil),         // 4: plugin.v1.EvaluateReply
+	(*RolloutRecords)(nil),        // 5: plugin.v1.RolloutRecords
+	(*RolloutRecord)(nil),         // 6: plugin.v1.RolloutRecord
+	(*StepRecord)(nil),            // 7: plugin.v1.StepRecord
+	(*ValueRange)(nil),            // 8: plugin.v1.ValueRange
+	nil,                           // 9: plugin.v1.StepRecord.ValuesEntry
+	(*v1.AnalysisQuery)(nil),      // 10: dona.v1.AnalysisQuery
+	(*timestamppb.Timestamp)(nil), // 11: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 12: google.protobuf.Duration
+	(*v1.Comparison)(nil),         // 13: dona.v1.Comparison
+	(*v1.Page)(nil),               // 14: dona.v1.Page
+	(*v1.ExploreLogin)(nil),       // 15: dona.v1.ExploreLogin
+	(v1.Verdict)(0),               // 16: dona.v1.Verdict
+	(v1.RolloutStatus_State)(0),   // 17: dona.v1.RolloutStatus.State
 }
 var file_plugin_v1_analysis_proto_depIdxs = []int32{
-	9,  // 0: plugin.v1.EvaluateRequest.query:type_name -> dona.v1.AnalysisQuery
-	10, // 1: plugin.v1.EvaluateRequest.step_started_at:type_name -> google.protobuf.Timestamp
-	2,  // 2: plugin.v1.EvaluateRequest.canary:type_name -> plugin.v1.Window
-	2,  // 3: plugin.v1.EvaluateRequest.stable:type_name -> plugin.v1.Window
-	11, // 4: plugin.v1.EvaluateRequest.step_duration:type_name -> google.protobuf.Duration
-	12, // 5: plugin.v1.EvaluateRequest.comparison:type_name -> dona.v1.Comparison
-	10, // 6: plugin.v1.EvaluateRequest.replay_until:type_name -> google.protobuf.Timestamp
+	10, // 0: plugin.v1.EvaluateRequest.query:type_name -> dona.v1.AnalysisQuery
+	11, // 1: plugin.v1.EvaluateRequest.step_started_at:type_name -> google.protobuf.Timestamp
+	3,  // 2: plugin.v1.EvaluateRequest.canary:type_name -> plugin.v1.Window
+	3,  // 3: plugin.v1.EvaluateRequest.stable:type_name -> plugin.v1.Window
+	12, // 4: plugin.v1.EvaluateRequest.step_duration:type_name -> google.protobuf.Duration
+	13, // 5: plugin.v1.EvaluateRequest.comparison:type_name -> dona.v1.Comparison
+	11, // 6: plugin.v1.EvaluateRequest.replay_until:type_name -> google.protobuf.Timestamp
 	1,  // 7: plugin.v1.EvaluateRequest.rehearsal:type_name -> plugin.v1.Rehearsal
-	13, // 8: plugin.v1.Rehearsal.pages:type_name -> dona.v1.Page
-	14, // 9: plugin.v1.Rehearsal.login:type_name -> dona.v1.ExploreLogin
-	15, // 10: plugin.v1.EvaluateReply.verdict:type_name -> dona.v1.Verdict
-	11, // 11: plugin.v1.EvaluateReply.retry_after:type_name -> google.protobuf.Duration
-	5,  // 12: plugin.v1.RolloutRecords.rollouts:type_name -> plugin.v1.RolloutRecord
-	16, // 13: plugin.v1.RolloutRecord.outcome:type_name -> dona.v1.RolloutStatus.State
-	6,  // 14: plugin.v1.RolloutRecord.steps:type_name -> plugin.v1.StepRecord
-	0,  // 15: plugin.v1.StepRecord.request:type_name -> plugin.v1.EvaluateRequest
-	8,  // 16: plugin.v1.StepRecord.values:type_name -> plugin.v1.StepRecord.ValuesEntry
-	7,  // 17: plugin.v1.StepRecord.ValuesEntry.value:type_name -> plugin.v1.ValueRange
-	0,  // 18: plugin.v1.Analysis.Evaluate:input_type -> plugin.v1.EvaluateRequest
-	3,  // 19: plugin.v1.Analysis.Evaluate:output_type -> plugin.v1.EvaluateReply
-	19, // [19:20] is the sub-list for method output_type
-	18, // [18:19] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	14, // 8: plugin.v1.Rehearsal.pages:type_name -> dona.v1.Page
+	15, // 9: plugin.v1.Rehearsal.login:type_name -> dona.v1.ExploreLogin
+	2,  // 10: plugin.v1.Rehearsal.identity:type_name -> plugin.v1.RehearsalIdentity
+	16, // 11: plugin.v1.EvaluateReply.verdict:type_name -> dona.v1.Verdict
+	12, // 12: plugin.v1.EvaluateReply.retry_after:type_name -> google.protobuf.Duration
+	6,  // 13: plugin.v1.RolloutRecords.rollouts:type_name -> plugin.v1.RolloutRecord
+	17, // 14: plugin.v1.RolloutRecord.outcome:type_name -> dona.v1.RolloutStatus.State
+	7,  // 15: plugin.v1.RolloutRecord.steps:type_name -> plugin.v1.StepRecord
+	0,  // 16: plugin.v1.StepRecord.request:type_name -> plugin.v1.EvaluateRequest
+	9,  // 17: plugin.v1.StepRecord.values:type_name -> plugin.v1.StepRecord.ValuesEntry
+	8,  // 18: plugin.v1.StepRecord.ValuesEntry.value:type_name -> plugin.v1.ValueRange
+	0,  // 19: plugin.v1.Analysis.Evaluate:input_type -> plugin.v1.EvaluateRequest
+	4,  // 20: plugin.v1.Analysis.Evaluate:output_type -> plugin.v1.EvaluateReply
+	20, // [20:21] is the sub-list for method output_type
+	19, // [19:20] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_plugin_v1_analysis_proto_init() }
@@ -956,7 +1053,7 @@ func file_plugin_v1_analysis_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_plugin_v1_analysis_proto_rawDesc), len(file_plugin_v1_analysis_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

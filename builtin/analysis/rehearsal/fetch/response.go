@@ -55,7 +55,8 @@ func (r *Response) Unreachable() bool { return errors.As(r.Err, &dialError{}) }
 
 // SpeaksOtherProtocol reports whether the server replied with something else than HTTP/1, such as gRPC.
 func (r *Response) SpeaksOtherProtocol() bool {
-	return r.Err != nil && strings.Contains(r.Err.Error(), "malformed HTTP") // net/http has no value for it
+	isMalformed := r.Err != nil && strings.Contains(r.Err.Error(), "malformed HTTP") // net/http has no value for it
+	return isMalformed || errors.Is(r.Err, errNoHTTP1)
 }
 
 // RateLimited reports whether the rehearsal's own requests kept it from seeing the page.

@@ -97,7 +97,7 @@ func (r recipe) expectOutcomes(outcomes map[*donav1.StartRolloutRequest]string) 
 			})
 		})
 	}
-	return &evaluation.Service{Store: st, Rollouts: c, Plugins: r.plugins}
+	return &evaluation.Service{Store: st, Rollouts: c, Plugins: r.plugins, Analyses: r.plugins}
 }
 
 // rollOut releases the application's canaries, and then replays the bad one.
