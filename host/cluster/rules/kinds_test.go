@@ -87,6 +87,7 @@ func TestEveryKindIsRestoredWithAnAuditEntry(t *testing.T) {
 	e.share("pay", "orders")
 	e.route("pay", "fr")
 	e.flag(true)
+	e.plaintext(false)
 	for _, kind := range rulekinds.All(e.plane, e.log) {
 		t.Run(kind.Key, func(t *testing.T) {
 			subject, lost := "pay", []*rules.Rule{{Value: revocation}}

@@ -1,7 +1,7 @@
 // Package rules keeps each host's copy of the rules that limit what callers may reach: regions,
-// residency policies, sharing lists, ingress rules, server-only flags and revocations. When the
-// store loses a change of one, by a failover, a restore or an adoption, the hosts write it back
-// before they read anything else.
+// residency policies, sharing lists, plaintext settings, the primaries of TCP services, ingress
+// rules, server-only flags and revocations. When the store loses a change of one, by a failover, a
+// restore or an adoption, the hosts write it back before they read anything else.
 //
 // Beside each record with rules, the store has a stamp: the rules' values, and when each last
 // changed. The later change wins, whether it tightens, loosens or removes a rule. Package host

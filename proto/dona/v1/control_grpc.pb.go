@@ -62,12 +62,16 @@ type ControlPlaneClient interface {
 	// If many endpoints disappear together, the host delays removals and raises an alarm.
 	//
 	// An endpoint whose address lies only in another region's networks is accepted, but gets no
-	// traffic. The response header dona-warning then has the reason.
+	// traffic. So is one without mtls in a service that forbids plaintext, and one with tcp that is
+	// not a primary. The response header dona-warning then has the reason.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: the first message is missing or invalid; a later one changes
 	//   fields 1 to 6 (empty means unchanged) or has a utilization outside 0 to 1. The
-	//   lease ends.
+	//   lease ends. Also: tcp differs from the service's other endpoints, or a running TCP
+	//   endpoint at another address has this ID.
+	// - FAILED_PRECONDITION: the service would become a TCP service, and a host of the
+	//   cluster is too old for that.
 	// - ABORTED: a newer stream registered the same endpoint, or the lease expired.
 	//   Register again.
 	// - RESOURCE_EXHAUSTED: the endpoint, snapshot size or service limit is reached; or
@@ -80,7 +84,8 @@ type ControlPlaneClient interface {
 	// Durability: best-effort. Clients re-register anything lost in a crash.
 	//
 	// Audit: `endpoint.register` for a new or changed endpoint; `endpoint.gone` with the
-	// cause.
+	// cause; `plaintext.set` for a service's first eligible endpoint with mtls; `primary.set`
+	// for the first eligible TCP endpoint that some callers can reach.
 	RegisterEndpoint(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[EndpointHeartbeat, RegisterAck], error)
 	// Streams the snapshots of one service. The first frame is full, or "unchanged" if the
 	// client has the current version. With accept_delta, later frames may be deltas
@@ -319,14 +324,16 @@ type ControlPlaneClient interface {
 	//   regions or is combined with clear_residency; a plugin does not exist or its config
 	//   is invalid; probe_config has no probe.
 	// - FAILED_PRECONDITION: hold_new_variants is set while several variants serve without
-	//   weights.
+	//   weights; plaintext is false while an endpoint without mTLS has traffic; primary is not
+	//   an eligible TCP endpoint that the callers may use; a host of the cluster is too old
+	//   for either.
 	// - RESOURCE_EXHAUSTED: the snapshot size or service limit is reached.
 	// - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
 	//   configuration.
 	//
 	// Durability: durable.
 	//
-	// Audit: `policy.set`, with the changes.
+	// Audit: `policy.set`, with the changes; `plaintext.set`; `primary.set`.
 	SetServicePolicy(ctx context.Context, in *SetServicePolicyRequest, opts ...grpc.CallOption) (*Empty, error)
 	// Returns a service's status at one revision. Watcher counts cover only the responding
 	// host.
@@ -739,12 +746,16 @@ type ControlPlaneServer interface {
 	// If many endpoints disappear together, the host delays removals and raises an alarm.
 	//
 	// An endpoint whose address lies only in another region's networks is accepted, but gets no
-	// traffic. The response header dona-warning then has the reason.
+	// traffic. So is one without mtls in a service that forbids plaintext, and one with tcp that is
+	// not a primary. The response header dona-warning then has the reason.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: the first message is missing or invalid; a later one changes
 	//   fields 1 to 6 (empty means unchanged) or has a utilization outside 0 to 1. The
-	//   lease ends.
+	//   lease ends. Also: tcp differs from the service's other endpoints, or a running TCP
+	//   endpoint at another address has this ID.
+	// - FAILED_PRECONDITION: the service would become a TCP service, and a host of the
+	//   cluster is too old for that.
 	// - ABORTED: a newer stream registered the same endpoint, or the lease expired.
 	//   Register again.
 	// - RESOURCE_EXHAUSTED: the endpoint, snapshot size or service limit is reached; or
@@ -757,7 +768,8 @@ type ControlPlaneServer interface {
 	// Durability: best-effort. Clients re-register anything lost in a crash.
 	//
 	// Audit: `endpoint.register` for a new or changed endpoint; `endpoint.gone` with the
-	// cause.
+	// cause; `plaintext.set` for a service's first eligible endpoint with mtls; `primary.set`
+	// for the first eligible TCP endpoint that some callers can reach.
 	RegisterEndpoint(grpc.ClientStreamingServer[EndpointHeartbeat, RegisterAck]) error
 	// Streams the snapshots of one service. The first frame is full, or "unchanged" if the
 	// client has the current version. With accept_delta, later frames may be deltas
@@ -996,14 +1008,16 @@ type ControlPlaneServer interface {
 	//   regions or is combined with clear_residency; a plugin does not exist or its config
 	//   is invalid; probe_config has no probe.
 	// - FAILED_PRECONDITION: hold_new_variants is set while several variants serve without
-	//   weights.
+	//   weights; plaintext is false while an endpoint without mTLS has traffic; primary is not
+	//   an eligible TCP endpoint that the callers may use; a host of the cluster is too old
+	//   for either.
 	// - RESOURCE_EXHAUSTED: the snapshot size or service limit is reached.
 	// - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
 	//   configuration.
 	//
 	// Durability: durable.
 	//
-	// Audit: `policy.set`, with the changes.
+	// Audit: `policy.set`, with the changes; `plaintext.set`; `primary.set`.
 	SetServicePolicy(context.Context, *SetServicePolicyRequest) (*Empty, error)
 	// Returns a service's status at one revision. Watcher counts cover only the responding
 	// host.

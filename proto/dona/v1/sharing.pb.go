@@ -25,9 +25,9 @@ const (
 type CallerList_Plaintext int32
 
 const (
-	CallerList_PLAINTEXT_UNSPECIFIED CallerList_Plaintext = 0 // only a server whose own configuration says so
+	CallerList_PLAINTEXT_UNSPECIFIED CallerList_Plaintext = 0 // not decided yet: only a server whose own configuration says so
 	CallerList_PLAINTEXT_ALLOWED     CallerList_Plaintext = 1 // the service serves plaintext, and no admin has forbidden that
-	CallerList_PLAINTEXT_FORBIDDEN   CallerList_Plaintext = 2 // no server does
+	CallerList_PLAINTEXT_FORBIDDEN   CallerList_Plaintext = 2 // no server does: its first endpoint had mTLS, or an admin has forbidden it
 )
 
 // Enum value maps for CallerList_Plaintext.
