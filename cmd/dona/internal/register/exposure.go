@@ -22,7 +22,7 @@ func (e *exposureError) Error() string {
 // checkExposure updates the endpoint's ExposedAddress. It returns a *relocation if that requires a
 // new registration, and an *exposureError with RefuseExposure.
 func (s *supervisor) checkExposure(ctx context.Context) error {
-	if !s.Endpoint.MTLS {
+	if s.AppAddress == "" {
 		return nil
 	}
 	s.exposureChecked = time.Now()

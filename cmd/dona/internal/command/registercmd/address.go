@@ -59,7 +59,7 @@ func (o *options) chooseAddresses(ctx context.Context, target string) (p placeme
 	if o.AppAddress != "" {
 		_, p.appPort, _ = net.SplitHostPort(o.AppAddress) // complete reports an error
 		p.pickedAppPort = 0
-	} else if e.MTLS {
+	} else if o.sidecar.mtls {
 		if p.appPort, err = p.reserve(key+" application", portCount/2); err != nil {
 			p.release()
 			return p, err

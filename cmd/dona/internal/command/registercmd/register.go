@@ -131,7 +131,7 @@ func (o *options) complete(service string) error {
 	if e.ID == "" {
 		e.ID = defaultEndpointID(e.Address)
 	}
-	if err := o.checkAppAddress(); err != nil {
+	if err := o.completeMTLS(); err != nil {
 		return err
 	}
 	if strings.HasPrefix(o.Health.URL, "/") {
@@ -264,7 +264,7 @@ func (o *options) dial(ctx context.Context, a *cliapp.App) (*workload.Workload, 
 	case w.Identity != nil && w.Service != service:
 		err = cliapp.Configf("identity %s cannot register endpoints of %s; use one issued with a token from \"dona svid token create --service %[2]s\"", w.Identity.ID(), service)
 	case w.Identity == nil && o.Endpoint.MTLS:
-		err = cliapp.Usagef("--mtls requires the service's identity; set --identity or DONA_IDENTITY")
+		err = cliapp.Usagef("mTLS requires the service's identity; set --identity or DONA_IDENTITY")
 	default:
 		return w, nil
 	}

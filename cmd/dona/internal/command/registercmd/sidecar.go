@@ -30,12 +30,14 @@ const (
 
 // sidecarFlags are the flags for mTLS and calls by name that are not settings of the endpoint.
 type sidecarFlags struct {
-	texts []string
-	calls []sidecar.Call
+	mtls, ownMTLS bool
+	texts         []string
+	calls         []sidecar.Call
 }
 
 func (o *options) addSidecarFlags(f *pflag.FlagSet, appAddressUsage string) {
-	f.BoolVar(&o.Endpoint.MTLS, "mtls", false, "accept mTLS on --address, and forward the callers that the sharing list admits to the application")
+	f.BoolVar(&o.sidecar.mtls, "mtls", false, "accept mTLS on --address, and forward the callers that the sharing list admits to the application")
+	f.BoolVar(&o.sidecar.ownMTLS, "own-mtls", false, "tell callers that the application accepts mTLS itself, as one with the Go SDK's server does")
 	f.BoolVar(&o.Endpoint.TCP, "tcp", false, "the application serves TCP, as a database does; only one of the service's endpoints gets connections")
 	f.StringVar(&o.AppAddress, "app-address", "", appAddressUsage)
 	f.StringArrayVar(&o.sidecar.texts, "call", nil, "give the application a local port for `[tcp:]NAME[=ADDR]`, in $NAME_URL and $NAME_ADDR; ADDR is a fixed [HOST:]PORT or a socket's path; repeatable")
@@ -61,14 +63,17 @@ func (s *sidecarFlags) parse(hasCommand bool) error {
 	return nil
 }
 
-// checkAppAddress requires an address of this machine. The last hop has no mTLS, and the application
-// must be where the endpoint's region says.
-func (o *options) checkAppAddress() error {
+// completeMTLS requires an --app-address of this machine. The last hop has no mTLS, and the
+// application must be where the endpoint's region says.
+func (o *options) completeMTLS() error {
+	o.Endpoint.MTLS = o.sidecar.mtls || o.sidecar.ownMTLS
 	host, _, _ := net.SplitHostPort(o.AppAddress)
 	switch {
-	case !o.Endpoint.MTLS && o.AppAddress != "":
+	case o.sidecar.ownMTLS && (o.sidecar.mtls || o.Endpoint.TCP):
+		return cliapp.Usagef("--own-mtls cannot be combined with --mtls or --tcp")
+	case !o.sidecar.mtls && o.AppAddress != "":
 		return cliapp.Usagef("--app-address requires --mtls")
-	case !o.Endpoint.MTLS:
+	case !o.sidecar.mtls:
 		return nil
 	case o.AppAddress == "":
 		return cliapp.Usagef("--mtls requires --app-address, the HOST:PORT on which the application listens")
@@ -82,12 +87,12 @@ func (o *options) checkAppAddress() error {
 	return nil
 }
 
-func (o *options) hasSidecar() bool { return o.Endpoint.MTLS || len(o.sidecar.calls) > 0 }
+func (o *options) hasSidecar() bool { return o.sidecar.mtls || len(o.sidecar.calls) > 0 }
 
 // openSidecar opens the application's ports, and adapts c to them. The returned function closes them.
 func (o *options) openSidecar(ctx context.Context, w *workload.Workload, c *register.Config) (closeAll func(), _ error) {
 	config := sidecar.Config{
-		Client: w.Client, Calls: o.sidecar.calls, MTLS: o.Endpoint.MTLS, TCP: o.Endpoint.TCP, AppAddress: o.AppAddress,
+		Client: w.Client, Calls: o.sidecar.calls, MTLS: o.sidecar.mtls, TCP: o.Endpoint.TCP, AppAddress: o.AppAddress,
 		ShutdownTimeout: flushTimeout, Log: w.Log,
 	}
 	if health, err := url.Parse(o.Health.URL); err == nil && health.Host == o.AppAddress {
