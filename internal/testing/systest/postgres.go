@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	postgresPassword = "pg-test-password"
+	// PostgresPassword is that of the user postgres.
+	PostgresPassword = "pg-test-password"
 	nobodyID         = 65534
 )
 
@@ -31,7 +32,7 @@ type Postgres struct {
 func StartPostgres(t *testing.T, address string) *Postgres {
 	t.Helper()
 	s := newPostgres(t, address)
-	Must(t, os.WriteFile(filepath.Join(s.dir, "password"), []byte(postgresPassword), 0o644))
+	Must(t, os.WriteFile(filepath.Join(s.dir, "password"), []byte(PostgresPassword), 0o644))
 	s.run("initdb", "--pgdata=data", "--username=postgres", "--pwfile=password", "--auth=scram-sha-256", "--no-sync", "--no-locale")
 	s.start()
 	return s
@@ -48,7 +49,7 @@ func (s *Postgres) Replica(address string) *Postgres {
 
 // URL returns the connection string of the superuser.
 func (s *Postgres) URL() string {
-	return "postgresql://postgres:" + postgresPassword + "@" + s.Address + "/postgres"
+	return "postgresql://postgres:" + PostgresPassword + "@" + s.Address + "/postgres"
 }
 
 // SQL runs statements, and returns their rows.

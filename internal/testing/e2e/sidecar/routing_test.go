@@ -1,0 +1,92 @@
+//go:build linux
+
+package sidecar
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/dodona-project/dodona/internal/testing/systest"
+)
+
+func TestAUserKeepsTheirVariantAtEveryHop(t *testing.T) {
+	s := newSystem(t)
+	for _, variant := range []string{"v1", "v2"} {
+		_, app := s.serveHTTP(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, variant) })
+		s.start("register", "ledger", "--variant %s --address %s", variant, app)
+	}
+	s.dona("flag set ledger new --percent 50 --variant v2")
+	// Each hop makes two concurrent calls, with the one header that the request's path names.
+	var spans atomic.Int64
+	hop := func(service, next string) {
+		local := s.Address()
+		_, app := s.serveHTTP(func(w http.ResponseWriter, r *http.Request) {
+			name := r.URL.Path[1:]
+			var responses [2]string
+			var calls sync.WaitGroup
+			for i := range responses {
+				value := r.Header.Get(name)
+				if name == "Traceparent" {
+					value = fmt.Sprintf("%s%016x-01", value[:36], spans.Add(1))
+				}
+				calls.Go(func() { responses[i] = get("http://"+local+r.URL.Path, name, value) })
+			}
+			calls.Wait()
+			_, _ = fmt.Fprint(w, responses)
+		})
+		s.secure(service, "--call "+next+"="+local, app)
+	}
+	hop("pay", "ledger")
+	hop("front", "pay")
+	proxy := func(service string) string {
+		address := s.Address()
+		s.Background("edge", "dona proxy --listen %s --service %s --unit-header X-User --identity %s", address, service, s.identity("edge"))
+		s.awaitResponse("http://"+address+"/X-Request-Id", "200")
+		return "http://" + address
+	}
+	front, ledger := proxy("front"), proxy("ledger")
+
+	users := map[string]int{}
+	for i := range 40 {
+		user := fmt.Sprint("user-", i)
+		variant := strings.TrimPrefix(get(ledger, "X-User", user), "200 ")
+		users[variant]++
+		want := fmt.Sprintf("200 [200 [200 %s 200 %[1]s] 200 [200 %[1]s 200 %[1]s]]", variant)
+		s.expect(get(front+"/X-Request-Id", "X-User", user), want)
+		s.expect(get(front+"/Traceparent", "X-User", user, "Traceparent", fmt.Sprintf("00-%032x-00000000000000ff-01", i+1)), want)
+	}
+	if users["v1"] == 0 || users["v2"] == 0 {
+		t.Errorf("the users have these variants: %v", users)
+	}
+}
+
+func TestOnlyAnOperatorSwitchesADatabase(t *testing.T) {
+	s := newSystem(t)
+	first, _ := s.secure("db", "--tcp --id first --drain-timeout 1s", s.serveTCP(greetAndEcho("first")))
+	s.secure("db", "--tcp --id second", s.serveTCP(greetAndEcho("second")))
+	_, local := s.caller("pay", "tcp:db", "")
+	expectOnly := func(want string) {
+		t.Helper()
+		for range 20 {
+			name, _, _ := s.greeting(local)
+			s.expect(name, want)
+		}
+	}
+	s.session(local, "first")
+	expectOnly("first")
+
+	first.Stop(systest.Patience)
+	expectOnly("")
+	s.Must(first.Start())
+	pooled := s.session(local, "first")
+
+	s.dona("policy set db --primary second")
+	s.expectClosed(pooled)
+	s.session(local, "second")
+	expectOnly("second")
+}
