@@ -69,7 +69,7 @@ func announcedIdle(header http.Header) time.Duration {
 			}
 			if seconds, err := strconv.ParseUint(strings.TrimSpace(value), 10, 31); err == nil {
 				timeout := time.Duration(seconds) * time.Second
-				return timeout - min(timeout/2, time.Second)
+				return max(timeout-min(timeout/2, time.Second), time.Millisecond) // a limit below 1 s is announced as 0
 			}
 		}
 	}

@@ -223,7 +223,7 @@ func TestMTLSServerThatTakesOneConnection(t *testing.T) {
 func TestAnnouncedIdle(t *testing.T) {
 	for header, want := range map[string]time.Duration{
 		"timeout=5, max=100": 4 * time.Second, "max=9,Timeout = 620": 619 * time.Second, "timeout=1": 500 * time.Millisecond,
-		"timeout=0": 0, "timeout=-1": 0, "timeout=99999999999999": 0, "timeout": 0, "": 0,
+		"timeout=0": time.Millisecond, "timeout=-1": 0, "timeout=99999999999999": 0, "timeout": 0, "": 0,
 	} {
 		if got := announcedIdle(http.Header{"Keep-Alive": {header}}); got != want {
 			t.Errorf("%q: got %v, want %v", header, got, want)

@@ -4,6 +4,7 @@ package proxy_test
 
 import (
 	"fmt"
+	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -25,6 +26,29 @@ func TestQuietCallerKeepsItsConnectionToNginx(t *testing.T) {
 	c.dona("share", "set", "web", "--consumer", "edge")
 	edge, _ := c.enrol("edge")
 	p := c.proxy("--identity", edge, "--service", "web", "--upstream-spiffe")
+	expectTwoConnections(t, p)
+}
+
+func TestQuietCallerKeepsItsConnectionToTheSDK(t *testing.T) {
+	c := startMTLSCluster(t, "1h")
+	_, web := c.enrol("web")
+	client, err := dona.Dial(t.Context(), c.GRPC, dona.WithIdentity(web), dona.WithoutCache())
+	systest.Must(t, err)
+	defer func() { _ = client.Close() }()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	systest.Must(t, err)
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.RemoteAddr) })}
+	defer func() { _ = server.Close() }()
+	go func() { _ = client.Serve(server, l, dona.ServerConfig{}) }()
+	_, err = client.Register(t.Context(), dona.OwnEndpoint{Service: "web", ID: "a", Variant: "v1", Address: l.Addr().String(), MTLS: true})
+	systest.Must(t, err)
+	c.dona("share", "set", "web", "--consumer", "edge")
+	edge, _ := c.enrol("edge")
+	expectTwoConnections(t, c.proxy("--identity", edge, "--service", "web"))
+}
+
+// expectTwoConnections calls an endpoint whose response identifies the connection.
+func expectTwoConnections(t *testing.T, p *process) {
 	systest.Until(t, "a response", func() bool { return strings.HasPrefix(p.get("/"), "200 ") })
 
 	gets, posts, client := map[string]bool{}, map[string]bool{}, keepAliveClient(t)
