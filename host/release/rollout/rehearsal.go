@@ -83,12 +83,13 @@ func (c *Controller) rehearsalInput(tx store.ReadTx, service string, spec *donav
 	return in, cmp.Or(listErr, acceptedErr, exploreErr)
 }
 
-// addMTLSAddresses marks those of a request's addresses that a rehearsal must reach with mTLS.
+// addMTLSAddresses marks those of a request's addresses that a rehearsal must reach with mTLS. It
+// removes those that lack mTLS although the service requires it.
 func (c *Controller) addMTLSAddresses(tx store.ReadTx, req *pluginv1.EvaluateRequest) error {
 	if req.Rehearsal == nil || c.variants.Fleet == nil {
 		return nil
 	}
-	advertised := map[string]bool{}
+	advertised, forbidden := map[string]bool{}, map[string]bool{}
 	for _, variant := range []string{req.CanaryVariant, req.StableVariant} {
 		instances, err := c.variants.Fleet.Instances(tx, req.Service, variant)
 		if err != nil {
@@ -96,11 +97,17 @@ func (c *Controller) addMTLSAddresses(tx store.ReadTx, req *pluginv1.EvaluateReq
 		}
 		for _, instance := range instances {
 			host, port, err := net.SplitHostPort(instance.GetEndpoint().GetAddress())
-			if err == nil && instance.Endpoint.Mtls {
-				advertised[net.JoinHostPort(host, port)] = true // as in the request
+			if err != nil {
+				continue
 			}
+			address := net.JoinHostPort(host, port) // as in the request
+			advertised[address] = advertised[address] || instance.Endpoint.Mtls
+			forbidden[address] = forbidden[address] || instance.LacksMtls
 		}
 	}
+	isForbidden := func(address string) bool { return forbidden[address] && !advertised[address] }
+	req.CanaryAddresses = slices.DeleteFunc(req.CanaryAddresses, isForbidden)
+	req.StableAddresses = slices.DeleteFunc(req.StableAddresses, isForbidden)
 	req.Rehearsal.MtlsAddresses = slices.DeleteFunc(union(req.CanaryAddresses, req.StableAddresses), func(address string) bool { return !advertised[address] })
 	return nil
 }

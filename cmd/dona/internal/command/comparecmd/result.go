@@ -85,7 +85,7 @@ func (r *result) addAdvice(v *versions) {
 		r.Notes = append(r.Notes, fmt.Sprintf("the first page's files are missing; if the site is built for the path %.100s, add --site http://localhost%.100[1]s", base))
 	}
 	for _, name := range r.found.Protected {
-		r.Notes = append(r.Notes, fmt.Sprintf("if a gateway protects the %s version, put USER:PASSWORD@ in its URL, or add --%[1]s-header 'NAME: VALUE'", name))
+		r.Notes = append(r.Notes, fmt.Sprintf("if a gateway protects the %s version, put USER:PASSWORD@ in its URL, or add --%[1]s-header 'NAME: VALUE'; if it runs with --mtls, name the application's own address", name))
 	}
 }
 
