@@ -124,6 +124,7 @@ func TestOnlyAnAdminChangesPlaintext(t *testing.T) {
 	deployer.expectUnchanged(deployer.export(), withPrune)
 	deployer.expectUnchanged("service: web", withPrune)
 	deployer.expectProblems(serviceFile(allows), "denied=true")
+	deployer.expectProblems(serviceFile("service: web\npolicy: {probe: {plugin: http, config: {path: /orders, expect_body: id}}}"), "denied=true")
 	_, setErr := donav1.NewControlPlaneClient(ci).SetServicePolicy(ctx(t), &donav1.SetServicePolicyRequest{Service: "web", Plaintext: new(true)})
 	_, deleteErr := donav1.NewControlPlaneClient(ci).DeleteService(ctx(t), &donav1.DeleteServiceRequest{Service: "web"})
 	if status.Code(setErr) != codes.PermissionDenied || status.Code(deleteErr) != codes.PermissionDenied {
@@ -187,7 +188,12 @@ func TestTCPServiceHasNoReleases(t *testing.T) {
 	g.register(webEndpoint("b", "v2", &heartbeat{Tcp: true, AutoRollout: true}))
 	_, weightsErr := g.client.SetWeights(ctx(t), &donav1.SetWeightsRequest{Service: "web", Shares: []*donav1.VariantShare{{Variant: "v2", BasisPoints: 10_000}}})
 	_, flagErr := g.client.SetFlag(ctx(t), flagRule(func(*donav1.FlagRule) {}))
-	for feature, err := range map[string]error{"weights": weightsErr, "routing flags": flagErr, "rollouts": g.start(start(nil))} {
+	_, err := g.client.RegisterArtifact(ctx(t), artifact(nil))
+	fatal(t, err)
+	release, err := g.client.CreateRelease(ctx(t), &donav1.CreateReleaseRequest{Service: "web", ArtifactId: "web:1", Variant: "v2"})
+	fatal(t, err)
+	_, deployErr := g.client.StartDeployment(ctx(t), &donav1.StartDeploymentRequest{ReleaseId: release.Id, Strategy: 1})
+	for feature, err := range map[string]error{"weights": weightsErr, "routing flags": flagErr, "deployments": deployErr, "rollouts": g.start(start(nil))} {
 		if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "TCP service, which cannot have "+feature) {
 			t.Errorf("%s: %v", feature, err)
 		}
@@ -195,7 +201,7 @@ func TestTCPServiceHasNoReleases(t *testing.T) {
 	g.expectProblems(serviceFile("service: web\nrollout: {auto: true}"), "cannot have automatic rollouts")
 
 	g.watchVariant("v2")(donav1.VariantStatus_STATE_HELD)
-	_, err := g.client.SetServicePolicy(ctx(t), &donav1.SetServicePolicyRequest{Service: "web", Primary: "b"})
+	_, err = g.client.SetServicePolicy(ctx(t), &donav1.SetServicePolicyRequest{Service: "web", Primary: "b"})
 	fatal(t, err)
 	g.watchVariant("v2")(donav1.VariantStatus_STATE_SERVING)
 	if replaced := g.watchVariant("v1")(donav1.VariantStatus_STATE_HELD); replaced.Stop {
@@ -203,5 +209,25 @@ func TestTCPServiceHasNoReleases(t *testing.T) {
 	}
 	if reply := g.status("web"); len(reply.Config.Endpoints) != 2 || reply.Rollout != nil || len(reply.Warnings) > 0 {
 		t.Errorf("the status is %v", reply)
+	}
+}
+
+func TestEarlierRollbackDoesNotStopADatabase(t *testing.T) {
+	t.Parallel()
+	e := newEdge(t, withHeartbeat(time.Hour))
+	instances := []held{e.variant("web", "v1"), e.variant("web", "v2")}
+	fatal(t, e.start(start(nil)))
+	_, err := e.control("web", donav1.ControlRolloutRequest_ACTION_ROLLBACK, "")
+	fatal(t, err)
+	e.watchVariant("v2")(donav1.VariantStatus_STATE_QUARANTINED)
+	for _, instance := range instances {
+		_, err := instance.stream.CloseAndRecv()
+		fatal(t, err)
+	}
+	e.register(webEndpoint("db", "v2", &heartbeat{Tcp: true}))
+	_, err = e.client.SetServicePolicy(ctx(t), &donav1.SetServicePolicyRequest{Service: "web", Primary: "db"})
+	fatal(t, err)
+	if st := e.watchVariant("v2")(donav1.VariantStatus_STATE_SERVING); st.Stop || len(e.status("web").Config.QuarantinedVariants) > 0 {
+		t.Errorf("the database is still rolled back: %v", st)
 	}
 }

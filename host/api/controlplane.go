@@ -249,6 +249,9 @@ func (s *ControlPlane) SetFlag(ctx context.Context, req *donav1.SetFlagRequest) 
 
 // SetServicePolicy changes residency, strategy and probe.
 func (s *ControlPlane) SetServicePolicy(ctx context.Context, req *donav1.SetServicePolicyRequest) (*donav1.Empty, error) {
+	if err := s.authorizeProbe(ctx, req); err != nil {
+		return nil, err
+	}
 	return &donav1.Empty{}, s.Plane.SetPolicy(ctx, actor(ctx), req, s.Strategy, s.Probe)
 }
 

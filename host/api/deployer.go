@@ -6,6 +6,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/api/authz"
 	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -31,4 +32,19 @@ func (s *ControlPlane) authorizeQueries(ctx context.Context, req *donav1.StartRo
 		}
 	}
 	return nil
+}
+
+// authorizeProbe keeps a deployer from opening a page of a service that forbids plaintext. Its
+// servers would send the response of a probe with expect_body to callers without a certificate.
+func (s *ControlPlane) authorizeProbe(ctx context.Context, req *donav1.SetServicePolicyRequest) error {
+	if !authz.FromContext(ctx).HasRole(authz.Deployer) || req.ProbeConfig.GetFields()["expect_body"] == nil {
+		return nil
+	}
+	return s.Store.View(ctx, func(tx store.ReadTx) error {
+		rules, err := s.Plane.PortRules(tx, req.Service)
+		if err != nil || rules.Plaintext != donav1.CallerList_PLAINTEXT_FORBIDDEN {
+			return err
+		}
+		return refusal.New(refusal.Denied, "expect_body in the probe of a service that forbids plaintext requires the admin role, because anyone could then read that path")
+	})
 }

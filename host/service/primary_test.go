@@ -1,6 +1,7 @@
 package service_test
 
 import (
+	"errors"
 	"net/netip"
 	"slices"
 	"strings"
@@ -215,5 +216,35 @@ func TestSecondDatabaseCannotTakeThePrimarysID(t *testing.T) {
 	expectRefusal(t, w.tryRegister(second, &statev1.Lease{}), refusal.Invalid, "in use by a running endpoint")
 	w.end("a")
 	w.register(second) // a restart on another port
+	w.expectPrimaries("=a")
+}
+
+func TestRulesWaitForEveryHostToBeUpgraded(t *testing.T) {
+	join := func(w *world) {
+		w.update(func(tx store.Tx) error {
+			return errors.Join(store.Save(tx, "host/old", &statev1.HostRecord{Id: "old"}), tx.IndexPut("host", "old", uint64(tx.Now().UnixMilli())))
+		})
+	}
+	w, _ := newWorldWithClock(t)
+	join(w)
+	expectRefusal(t, w.tryRegister(instance("a", "v1", "tcp"), nil), refusal.Precondition, "host old is too old")
+	expectRefusal(t, w.allowPlaintext(false), refusal.Precondition, "host old is too old")
+
+	w, _ = newWorldWithClock(t)
+	w.register(instance("a", "v1", "tcp"))
+	w.register(instance("b", "v1", "tcp"))
+	join(w)
+	w.expectWarning("host old is too old")
+	expectRefusal(t, w.switchTo("b", ""), refusal.Precondition, "host old is too old")
+}
+
+func TestCorruptRuleBalancesNoDatabase(t *testing.T) {
+	w := newWorld(t)
+	w.register(instance("a", "v1", "tcp"))
+	w.update(func(tx store.Tx) error { return tx.Put("shared/web/connections", []byte{0xff}) })
+	w.register(instance("b", "v1", "tcp"))
+	must(t, w.allowPlaintext(true)) // which replaces the record
+	w.expectPrimaries("=")
+	must(t, w.switchTo("a", ""))
 	w.expectPrimaries("=a")
 }

@@ -263,8 +263,11 @@ func (s Style) Policy(reply *donav1.StatusReply) []string {
 		out = append(out, line("boundary", "callers inside a boundary use only its endpoints: "+list(names, "")))
 	}
 	out = append(out, connectionPolicy(reply, line)...)
-	out = append(out, line("strategy", orDefault(p.GetStrategy(), "default")+config(p.GetStrategyConfig())))
-	if plan := reply.GetConfig().GetPlan(); plan != nil || reply.GetPlanNote() != "" {
+	balanced := !reply.GetConnections().GetTcp()
+	if balanced {
+		out = append(out, line("strategy", orDefault(p.GetStrategy(), "default")+config(p.GetStrategyConfig())))
+	}
+	if plan := reply.GetConfig().GetPlan(); balanced && (plan != nil || reply.GetPlanNote() != "") {
 		text := "none yet"
 		if plan != nil {
 			text = strings.TrimPrefix(plan.GetAlgorithm().String(), "ALGORITHM_")
@@ -289,7 +292,7 @@ func (s Style) Policy(reply *donav1.StatusReply) []string {
 	if p.GetLastResortDisabled() {
 		out = append(out, line("fallback", "last-resort routing is off"))
 	}
-	if p.GetHoldNewVariants() {
+	if balanced && p.GetHoldNewVariants() {
 		text := "new variants get no traffic until a rollout, weight or flag selects them"
 		if !p.GetLastResortDisabled() {
 			text += ", except as a last resort"
