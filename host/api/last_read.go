@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"errors"
-	"maps"
 	"sync"
 
 	"github.com/dodona-project/dodona/host/store"
@@ -86,31 +85,13 @@ func (k *lastRead[V]) read(ctx context.Context, st store.Store, name string, loa
 	return rule, false, err
 }
 
-// readAll loads the rules of the watched services, omitting unreadable ones. It returns nil if the
-// store fails.
-func (k *lastRead[V]) readAll(ctx context.Context, st store.Store, watched func() []string,
-	prefetch func(store.ReadTx, []string) error, load func(store.ReadTx, string) (V, error),
-) map[string]V {
+// readEach loads one rule of each service, omitting the records that do not parse.
+func readEach[V any](tx store.ReadTx, services []string, load func(store.ReadTx, string) (V, error)) map[string]V {
 	all := map[string]V{}
-	var revision uint64
-	k.begin()
-	if err := st.View(ctx, func(tx store.ReadTx) error {
-		clear(all)
-		revision = tx.Revision()
-		// A watch that is not in this list reads its rule at this revision or a later one.
-		services := watched()
-		if err := prefetch(tx, services); err != nil {
-			return err
+	for _, name := range services {
+		if rule, err := load(tx, name); err == nil {
+			all[name] = rule
 		}
-		for _, name := range services {
-			if rule, err := load(tx, name); err == nil { // else a record that does not parse
-				all[name] = rule
-			}
-		}
-		return nil
-	}); err != nil {
-		return nil
 	}
-	k.replace(maps.Clone(all), revision)
 	return all
 }

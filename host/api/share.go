@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/protocol"
 )
 
@@ -141,10 +143,9 @@ func (s *ControlPlane) EndShutOut(ctx context.Context) error {
 	for {
 		// A watch that opens after this list may be admitted by a newer rule than the one read below.
 		watching := s.watches.list()
-		rules := s.sharings.readAll(ctx, s.Store, func() []string { return s.watches.services(false) }, s.Plane.FetchShared, s.Plane.Shared)
-		ports := s.ports.readAll(ctx, s.Store, func() []string { return s.watches.services(true) }, s.Plane.FetchPortRules, s.Plane.PortRules)
+		rules := s.readWatchedRules(ctx)
 		var retry <-chan time.Time
-		if rules == nil || ports == nil {
+		if rules == nil {
 			retry = time.After(sharingRetry)
 		}
 		for name, shared := range rules {
@@ -162,6 +163,30 @@ func (s *ControlPlane) EndShutOut(ctx context.Context) error {
 			}
 		}
 	}
+}
+
+// readWatchedRules updates the rules of the watched services, and returns their sharing rules. It
+// returns nil if the store fails.
+func (s *ControlPlane) readWatchedRules(ctx context.Context) (shared map[string]*donav1.SharedService) {
+	var ports map[string]service.PortRules
+	var revision uint64
+	s.sharings.begin()
+	s.ports.begin()
+	if err := s.Store.View(ctx, func(tx store.ReadTx) error {
+		revision = tx.Revision()
+		// A watch that is not in these lists reads its rules at this revision or a later one.
+		watched, served := s.watches.services(false), s.watches.services(true)
+		if err := cmp.Or(s.Plane.FetchShared(tx, watched), s.Plane.FetchPortRules(tx, served)); err != nil {
+			return err
+		}
+		shared, ports = readEach(tx, watched, s.Plane.Shared), readEach(tx, served, s.Plane.PortRules)
+		return nil
+	}); err != nil {
+		return nil
+	}
+	s.sharings.replace(maps.Clone(shared), revision)
+	s.ports.replace(ports, revision)
+	return shared
 }
 
 // services lists the watched services or, with servers, those that a server watches.
