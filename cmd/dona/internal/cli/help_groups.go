@@ -108,6 +108,7 @@ var flagGroups = map[string][]helpGroup{
 	"dona policy set": {
 		{"Data residency", "region rule-id clear-residency cross-boundary audit-per-batch"},
 		{"Load balancing and health", "strategy strategy-config probe probe-config last-resort upstream-timeout"},
+		{"mTLS and TCP services", "plaintext primary primary-for"},
 		{"Rollouts", "hold-new-variants reporter"},
 	},
 	"dona pool serve": {
