@@ -12,7 +12,7 @@ import (
 // workloads with which the service is shared, over mTLS.
 type ServerConfig struct {
 	// AllowPlaintext also admits every caller that presents no certificate, and logs its address.
-	// Set it until all callers use [WithMTLS].
+	// Set it until all callers use mTLS. It has no effect once the service forbids plaintext.
 	AllowPlaintext bool
 	// HealthPaths are served to anyone, because health checks have no identity. Each is an exact
 	// path for GET and HEAD requests, or the full name of a method for donagrpc.NewServer. That
@@ -20,8 +20,8 @@ type ServerConfig struct {
 	HealthPaths []string
 	// UnitFrom lists the services whose forwarded unit is trusted; "*" stands for every caller
 	// that is admitted over mTLS. The request's context then carries that unit, as after
-	// [NewContext]. List only services that use [WithUnitForwarding], because another might pass
-	// on the header of an outside client.
+	// [NewContext]. List only services that call through the SDK or the dona command, because
+	// another might pass on the header of an outside client.
 	UnitFrom []string
 }
 
@@ -29,6 +29,8 @@ type ServerConfig struct {
 // admits the workloads that the sharing rule of that SVID's service lists, or all of them if there
 // is no rule. Other callers get status 403, and a revoked certificate fails the handshake. A caller
 // that loses its access also loses its open connections.
+//
+// Register the server with [OwnEndpoint.MTLS], so that its callers need no option.
 //
 // While no host is reachable, the last list applies, from memory or the disk cache. A server that
 // has never had one responds 503, and fails its health checks unless it has AllowPlaintext.

@@ -12,15 +12,24 @@ import (
 
 var savedFile = regexp.MustCompile("(?ms)Save this as `([^`]+)`:\n\n```\\w+\n(.*?)^```")
 
-// TestGuides follows the SDK guide and then the guide to mTLS, which continues it.
-func TestGuides(t *testing.T) {
-	s := shell.New(t, "go", "python3", "curl", "nginx")
-	pages := s.Page("docs/guides/go-sdk.md") + s.Page("docs/guides/mtls.md")
-	pages = strings.ReplaceAll(pages, "/path/to/dodona", s.Checkout("."))
-	pages = savedFile.ReplaceAllString(pages, "\n```sh\nmkdir -p $$(dirname $1); cat >$1 <<'EOF'\n${2}EOF\n```")
+// withFiles returns a page in which commands save the files that it shows.
+func withFiles(page string) string {
+	return savedFile.ReplaceAllString(page, "\n```sh\nmkdir -p $$(dirname $1); cat >$1 <<'EOF'\n${2}EOF\n```")
+}
+
+func TestGuideForAnyLanguage(t *testing.T) {
+	const page = "docs/guides/mtls.md"
+	s := shell.New(t, "python3", "node", "curl", "redis-server")
+	s.RunBlocks(page, withFiles(s.Page(page)))
+}
+
+func TestGuideToTheSDK(t *testing.T) {
+	const page = "docs/guides/go-sdk.md"
+	s := shell.New(t, "go", "python3", "curl")
+	pages := withFiles(strings.ReplaceAll(s.Page(page), "/path/to/dodona", s.Checkout(".")))
 	// The checkout's own modules are in the cache, so the commands require no network. Like the guide's
 	// go mod tidy, this one also fetches what the tests of those modules import.
 	modules := strings.TrimSpace(s.Sh("go -C %q mod tidy -diff >&2; go env GOMODCACHE", s.Checkout(".")))
 	s.Export("GOPROXY=file://"+modules+"/cache/download", "GOSUMDB=off", "XDG_STATE_HOME="+s.Path("state"))
-	s.RunBlocks("the guides to the SDK and to mTLS", pages)
+	s.RunBlocks(page, pages)
 }
