@@ -296,9 +296,12 @@ func (r *Registration) reconnectToLeave(ctx context.Context, h *host, timeout ti
 
 func (r *Registration) setProblem(err error) {
 	r.mu.Lock()
+	repeated := r.problem != nil && r.problem.Error() == err.Error()
 	r.problem = err
 	r.mu.Unlock()
-	r.client.opts.Log.Warn("endpoint is not registered", "endpoint", r.endpoint.ID, "service", r.endpoint.Service, "error", err)
+	if !repeated {
+		r.client.opts.Log.Warn("endpoint is not registered", "endpoint", r.endpoint.ID, "service", r.endpoint.Service, "error", err)
+	}
 }
 
 // stream registers on one host and beats until the stream ends.

@@ -18,6 +18,9 @@ const (
 	portStall       = time.Hour
 )
 
+// ShutdownGrace is how long a server that shuts down accepts a request on an idle connection.
+const ShutdownGrace = shutdownGrace
+
 // PortConfig is what the HTTP ports of one application share.
 type PortConfig struct {
 	Client          *dona.Client

@@ -60,6 +60,9 @@ type Config struct {
 	// are told.
 	RefuseExposure bool
 
+	// Withdraw makes callers fail over if the hosts could not tell them to. Optional.
+	Withdraw func()
+
 	// Linger delays the return after a stop signal, because an application without a Command may
 	// still be making calls through dona. Optional.
 	Linger time.Duration
@@ -142,7 +145,10 @@ func Run(ctx context.Context, c Config) (err error) {
 	} else if crashed {
 		err = s.reportCrash(ctx)
 	} else if err == nil {
-		s.drain(context.WithoutCancel(ctx))
+		mayHaveCallers := s.drain(context.WithoutCancel(ctx))
+		if mayHaveCallers && s.Withdraw != nil {
+			s.Withdraw()
+		}
 	}
 	s.deregister(context.WithoutCancel(ctx), s.registration, s.starting)
 	if s.child == nil {
@@ -325,9 +331,10 @@ func (s *supervisor) awaitCrashRecord(ctx context.Context) {
 	}
 }
 
-func (s *supervisor) drain(ctx context.Context) {
+// drain reports whether callers may still send requests, unless the user has skipped it.
+func (s *supervisor) drain(ctx context.Context) (mayHaveCallers bool) {
 	if s.registration == nil || s.registration.LeaseID() == "" {
-		return
+		return s.registration != nil // callers find a restarted instance without a host
 	}
 	s.Log.Info("draining; signal again to skip", "timeout", s.DrainTimeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, s.DrainTimeout, errors.New("--drain-timeout expired"))
@@ -344,7 +351,7 @@ func (s *supervisor) drain(ctx context.Context) {
 		} else {
 			s.Log.Info("endpoint drained")
 		}
-		return
+		return err != nil
 	case <-s.Stop:
 		s.Log.Warn("drain skipped; requests may fail")
 	case <-s.exited:
@@ -352,6 +359,7 @@ func (s *supervisor) drain(ctx context.Context) {
 	}
 	cancel()
 	<-done //nolint:errcheck // it was cancelled
+	return false
 }
 
 func (s *supervisor) linger() {

@@ -19,6 +19,9 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
+// flushTimeout is for the last data of an application that has stopped.
+const flushTimeout = 2 * time.Second
+
 // Config describes the ports of one application.
 type Config struct {
 	Client *dona.Client
@@ -29,7 +32,7 @@ type Config struct {
 	AppAddress   string // where it listens
 	HealthTarget string // the path and query of its health check; may be empty
 
-	ShutdownTimeout time.Duration // for what is in flight at Close, in each direction
+	ShutdownTimeout time.Duration // for the requests in flight on the mTLS port
 	Log             *slog.Logger
 }
 
@@ -47,8 +50,8 @@ type Sidecar struct {
 func Open(c Config) (*Sidecar, error) {
 	s := &Sidecar{
 		config: c,
-		http:   proxy.PortConfig{Client: c.Client, ShutdownTimeout: c.ShutdownTimeout, Log: c.Log},
-		tcp:    tunnel.Config{ShutdownTimeout: c.ShutdownTimeout, Log: c.Log},
+		http:   proxy.PortConfig{Client: c.Client, ShutdownTimeout: flushTimeout, Log: c.Log},
+		tcp:    tunnel.Config{ShutdownTimeout: flushTimeout, Log: c.Log},
 	}
 	if c.MTLS && len(c.Calls) > 0 {
 		s.http.Units = new(proxy.Units)
@@ -103,7 +106,9 @@ func (s *Sidecar) Listen(address string) error {
 	}
 	admission.FollowsService = true
 	inbound := proxy.InboundConfig{Server: admission, Address: c.AppAddress, HealthTarget: c.HealthTarget}
-	s.inbound.start(l, s.serveHTTP(proxy.NewInboundPort(s.http, inbound)))
+	port := s.http
+	port.ShutdownTimeout = c.ShutdownTimeout
+	s.inbound.start(l, s.serveHTTP(proxy.NewInboundPort(port, inbound)))
 	return nil
 }
 
@@ -134,6 +139,18 @@ func (s *Sidecar) serveHTTP(server *proxy.Server) serveFunc {
 // Variables returns the addresses of the local ports, as NAME=VALUE.
 func (s *Sidecar) Variables() []string { return s.variables }
 
+// Withdraw closes the mTLS port of an HTTP service to new connections, so that callers fail over. It
+// waits until no request can arrive on an open one, but not for the requests in flight.
+func (s *Sidecar) Withdraw() {
+	if !s.config.MTLS || s.config.TCP {
+		return
+	}
+	select {
+	case <-s.inbound.shutDown():
+	case <-time.After(proxy.ShutdownGrace):
+	}
+}
+
 // Close closes the mTLS port first, because a request in flight may still make calls.
 func (s *Sidecar) Close() {
 	s.inbound.stop()
@@ -154,10 +171,18 @@ func (p *ports) start(l net.Listener, serve serveFunc) {
 	p.serving.Go(func() { serve(ctx, l) })
 }
 
-func (p *ports) stop() {
+// shutDown returns a channel that is closed when all have stopped.
+func (p *ports) shutDown() <-chan struct{} {
 	for _, cancel := range p.cancels {
 		cancel()
 	}
-	p.serving.Wait()
 	p.cancels = nil
+	stopped := make(chan struct{})
+	go func() {
+		p.serving.Wait()
+		close(stopped)
+	}()
+	return stopped
 }
+
+func (p *ports) stop() { <-p.shutDown() }

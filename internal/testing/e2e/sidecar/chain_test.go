@@ -85,9 +85,13 @@ func TestAChainMovesToMTLSAndOutlastsItsHost(t *testing.T) {
 	c.startLedger("v2", "--mtls")
 	c.Sh("dona rollout watch ledger --variant v2")
 	c.dona("policy set ledger --plaintext=false")
+	spare := c.startLedger("v2", "--mtls")
+	c.awaitOrders()
 	c.awaitOrders()
 	host := c.cluster.Hosts[0]
 	host.Kill()
+	c.awaitOrders()
+	spare.Stop(systest.Patience)
 	c.awaitOrders()
 	responses := stop()
 	c.expectNoFailure(responses)

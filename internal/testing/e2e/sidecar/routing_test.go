@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/dodona-project/dodona/internal/testing/systest"
@@ -89,4 +90,27 @@ func TestOnlyAnOperatorSwitchesADatabase(t *testing.T) {
 	s.expectClosed(pooled)
 	s.session(local, "second")
 	expectOnly("second")
+}
+
+// In a pod, the application stops after dona has got its signal, and may still make calls.
+func TestCallsOutlastTheEndpointOfDonaRegister(t *testing.T) {
+	s := newSystem(t)
+	_, app := s.serveHTTP(describeRequest)
+	s.secure("ledger", "", app)
+	local := s.Address()
+	pay, _ := s.secure("pay", "--stop-timeout 1h --call ledger="+local, app)
+	s.awaitResponse("http://"+local, "200")
+
+	pay.Signal(syscall.SIGTERM)
+	pay.WaitForOutput("keeping the ports of --call open")
+	s.expect(get("http://"+local), "200 HTTP/1.1 / caller=[pay] [] unit=[] for=[127.0.0.1]")
+	pay.Signal(syscall.SIGTERM)
+	pay.ExpectExit(0)
+}
+
+func TestACommandStartsInFrontOfARunningServer(t *testing.T) {
+	s := newSystem(t, "python3")
+	_, backend := s.serveHTTP(describeRequest)
+	port := s.Port()
+	s.start("register", "pay", "--variant v1 --address 127.0.0.1:%s --health http://%s/ -- python3 -m http.server -b 127.0.0.1 %[1]s", port, backend)
 }

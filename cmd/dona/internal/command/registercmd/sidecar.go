@@ -23,9 +23,6 @@ const (
 
 	// streamGrace is how long a stream stays open after its variant is withdrawn, as in dona proxy.
 	streamGrace = 30 * time.Second
-
-	// flushTimeout is for the last data of a command that has exited.
-	flushTimeout = 2 * time.Second
 )
 
 // sidecarFlags are the flags for mTLS and calls by name that are not settings of the endpoint.
@@ -93,7 +90,7 @@ func (o *options) hasSidecar() bool { return o.sidecar.mtls || len(o.sidecar.cal
 func (o *options) openSidecar(ctx context.Context, w *workload.Workload, c *register.Config) (closeAll func(), _ error) {
 	config := sidecar.Config{
 		Client: w.Client, Calls: o.sidecar.calls, MTLS: o.sidecar.mtls, TCP: o.Endpoint.TCP, AppAddress: o.AppAddress,
-		ShutdownTimeout: flushTimeout, Log: w.Log,
+		ShutdownTimeout: o.StopTimeout, Log: w.Log,
 	}
 	if health, err := url.Parse(o.Health.URL); err == nil && health.Host == o.AppAddress {
 		config.HealthTarget = health.RequestURI()
@@ -109,6 +106,7 @@ func (o *options) openSidecar(ctx context.Context, w *workload.Workload, c *regi
 		}
 		c.Relocate = listenAfter(o.Relocate, ports)
 	}
+	c.Withdraw = ports.Withdraw
 	if c.Command != nil {
 		c.Command.Env = append(c.Command.Environ(), ports.Variables()...)
 	} else if len(config.Calls) > 0 {
