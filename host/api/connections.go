@@ -23,16 +23,6 @@ const (
 
 var errRequiresMTLS = errors.New("requires mtls")
 
-func checkAllowsPlaintext(b *donav1.EndpointHeartbeat) error {
-	switch {
-	case b.AllowsPlaintext && !b.Mtls:
-		return errRequiresMTLS
-	case b.AllowsPlaintext && b.Tcp:
-		return errors.New("cannot be combined with tcp")
-	}
-	return nil
-}
-
 func checkExposedAddress(b *donav1.EndpointHeartbeat) error {
 	switch {
 	case b.ExposedAddress == "":

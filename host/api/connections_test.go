@@ -162,8 +162,6 @@ func TestInvalidConnectionFieldsAreRejected(t *testing.T) {
 		field string
 		beat  *heartbeat
 	}{
-		{"allows_plaintext", &heartbeat{AllowsPlaintext: true}},
-		{"allows_plaintext", &heartbeat{AllowsPlaintext: true, Mtls: true, Tcp: true}},
 		{"exposed_address", &heartbeat{ExposedAddress: "10.0.0.1:80"}},
 		{"exposed_address", &heartbeat{Mtls: true, ExposedAddress: "10.0.0.1"}},
 		{"plaintext_callers", &heartbeat{PlaintextCallers: []string{"10.0.0.1"}}},

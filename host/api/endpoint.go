@@ -157,7 +157,6 @@ func checkEndpoint(b *donav1.EndpointHeartbeat) error {
 		{"region", limits.OptionalName(b.Region)},
 		{"zone", limits.OptionalName(b.Zone)},
 		{"release_id", checkRelease(b)},
-		{"allows_plaintext", checkAllowsPlaintext(b)},
 		{"exposed_address", checkExposedAddress(b)},
 		{"rehearse_url", safepath.CheckSite(b.RehearseUrl)},
 		{"explore", explore.CheckMode(b.Explore)},

@@ -81,7 +81,7 @@ func (c connectionEditor) arrive(e *statev1.EndpointState, served bool) (tcp boo
 		return false, corruption.Ignore(err)
 	}
 	if e.Endpoint.Mtls && record.Plaintext == nil {
-		if err := c.decidePlaintext(record, e, served); err != nil {
+		if err := c.decidePlaintext(record, served); err != nil {
 			return false, err
 		}
 	}

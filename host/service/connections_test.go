@@ -25,8 +25,6 @@ func instance(id, variant, traits string) *donav1.EndpointHeartbeat {
 		switch trait {
 		case "mtls":
 			b.Mtls = true
-		case "lenient":
-			b.AllowsPlaintext = true
 		case "tcp":
 			b.Tcp = true
 		case "auto":
@@ -120,7 +118,6 @@ func TestFirstEndpointWithMTLSDecidesPlaintext(t *testing.T) {
 	}{
 		{"new", func(*world) {}, "mtls", forbidden},
 		{"new, with automatic rollouts", func(*world) {}, "mtls auto", forbidden},
-		{"its configuration allows it", func(*world) {}, "mtls lenient", allowed},
 		{"created by a setting", func(w *world) {
 			must(w.tb, w.plane.SetShared(t.Context(), "admin", &donav1.SetSharedServiceRequest{Service: "web", Consumers: []string{"shop"}}))
 		}, "mtls", forbidden},
@@ -142,7 +139,7 @@ func TestFirstEndpointWithMTLSDecidesPlaintext(t *testing.T) {
 			w := newWorld(t)
 			tc.before(w)
 			w.register(instance("a", "v1", tc.traits))
-			w.register(instance("b", "v1", "mtls lenient")) // a later endpoint changes nothing
+			w.register(instance("b", "v1", "mtls")) // a later endpoint changes nothing
 			if got := w.portRules().Plaintext; got != tc.want {
 				t.Errorf("servers get %v, want %v", got, tc.want)
 			}
@@ -215,7 +212,8 @@ func TestDeletionDoesNotReopenPlaintext(t *testing.T) {
 
 func TestPlaintextCallersAreKeptForADay(t *testing.T) {
 	w, advance := newWorldWithClock(t)
-	b := instance("a", "v1", "mtls lenient")
+	w.register(instance("old", "v1", ""))
+	b := instance("a", "v1", "mtls")
 	w.register(b)
 	report := func(addresses ...string) (version uint64) {
 		b.PlaintextCallers = addresses
@@ -260,7 +258,7 @@ func TestPlaintextCallersAreKeptForADay(t *testing.T) {
 func TestHealthRequestsFollowTheProbe(t *testing.T) {
 	for _, tc := range []struct{ probe, config, want string }{
 		{"http", `{}`, "/ false"},
-		{"http", `{"path": "/a b/health?deep=1", "expect_status": [204]}`, "/a%20b/health false"},
+		{"http", `{"path": "/a b/health?deep=1", "expect_status": [204]}`, "/a%20b/health?deep=1 false"},
 		{"http", `{"path": "/healthz", "expect_body": "ok"}`, "/healthz true"},
 		{"http", `{"path": "/healthz", "port": 9000}`, ""},
 		{"grpc", `{}`, "/grpc.health.v1.Health/Check true"},

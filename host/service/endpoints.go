@@ -110,10 +110,9 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 		ReleaseId:    beat.ReleaseId,
 		Failure:      beat.Failure,
 
-		Tcp:             beat.Tcp,
-		ExposedAddress:  beat.ExposedAddress,
-		AllowsPlaintext: beat.AllowsPlaintext,
-		LacksMtls:       lacksMTLS,
+		Tcp:            beat.Tcp,
+		ExposedAddress: beat.ExposedAddress,
+		LacksMtls:      lacksMTLS,
 	}
 	same := version != 0 && !damaged && old.Endpoint.Address == beat.Address && old.Endpoint.Variant == beat.Variant &&
 		old.Endpoint.Region == beat.Region && old.Endpoint.Zone == beat.Zone && maps.Equal(old.Labels, beat.Labels)

@@ -54,14 +54,12 @@ func (p *Plane) PlaintextSetting(tx store.ReadTx, service string) (*bool, error)
 }
 
 // decidePlaintext sets the rule when a service's first endpoint with mTLS becomes eligible.
-func (c connectionEditor) decidePlaintext(record *statev1.Connections, e *statev1.EndpointState, served bool) error {
+func (c connectionEditor) decidePlaintext(record *statev1.Connections, served bool) error {
 	reason := "its first endpoint has mTLS"
 	if served {
 		reason = "it has served plaintext"
-	} else if e.AllowsPlaintext {
-		reason = "its first endpoint allows plaintext"
 	}
-	return c.putPlaintext(record, plaintextRule(served || e.AllowsPlaintext, false), c.plane.host, reason)
+	return c.putPlaintext(record, plaintextRule(served, false), c.plane.host, reason)
 }
 
 func (c connectionEditor) setPlaintext(actor string, allowed bool) error {

@@ -64,7 +64,7 @@ func healthRequests(policy *donav1.ServicePolicy) []*donav1.HealthRequest {
 		if err != nil {
 			return nil
 		}
-		return []*donav1.HealthRequest{{Path: target.EscapedPath(), ReadsResponse: config["expect_body"].GetStringValue() != ""}}
+		return []*donav1.HealthRequest{{Path: target.RequestURI(), ReadsResponse: config["expect_body"].GetStringValue() != ""}}
 	}
 	return nil
 }

@@ -45,7 +45,7 @@ func (m *Manager) eligibleEndpoints(tx store.ReadTx, service, variant string) ([
 	regions := policy.GetResidency().GetAllowedRegions()
 	endpoints = slices.DeleteFunc(endpoints, func(e *statev1.EndpointState) bool {
 		allowed := len(regions) == 0 || slices.Contains(regions, e.GetEndpoint().GetRegion())
-		excluded := e.GetOut() || e.GetMisplaced()
+		excluded := e.GetOut() || e.GetMisplaced() || e.GetLacksMtls()
 		return e.GetDraining() || excluded || !allowed
 	})
 	return endpoints, cmp.Or(policyErr, err)

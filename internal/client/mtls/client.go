@@ -58,8 +58,8 @@ func IsWorkload(source identity.Source) (bool, error) {
 // RejectedCertificate reports whether the endpoint has ended the handshake because of this client's
 // certificate. With TLS 1.3, that arrives in place of the first response.
 func RejectedCertificate(err error) bool {
-	_, alert, found := strings.Cut(err.Error(), "remote error: tls: ")
-	return found && strings.Contains(alert, "certificate")
+	_, peerError, found := strings.Cut(err.Error(), "remote error: tls: ") // crypto/tls exports no type for it
+	return found && strings.Contains(peerError, "certificate")
 }
 
 // checkSVID rejects an expired SVID, because the peer's alert would not explain the failure.

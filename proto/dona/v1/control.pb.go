@@ -1676,16 +1676,14 @@ type EndpointHeartbeat struct {
 	Errors *ErrorCounts `protobuf:"bytes,25,opt,name=errors,proto3" json:"errors,omitempty"`
 	// The endpoint accepts mTLS, and presents the service's SVID. Fixed by the first message.
 	Mtls bool `protobuf:"varint,26,opt,name=mtls,proto3" json:"mtls,omitempty"`
-	// With mtls: its own configuration also accepts plaintext, so the service counts as serving plaintext.
-	AllowsPlaintext bool `protobuf:"varint,27,opt,name=allows_plaintext,json=allowsPlaintext,proto3" json:"allows_plaintext,omitempty"`
 	// The endpoint serves a TCP protocol that Dodona does not interpret. Fixed by the first message.
-	Tcp bool `protobuf:"varint,28,opt,name=tcp,proto3" json:"tcp,omitempty"`
+	Tcp bool `protobuf:"varint,27,opt,name=tcp,proto3" json:"tcp,omitempty"`
 	// With mtls: a HOST:PORT at which other machines can reach the application without mTLS. Fixed by
 	// the first message.
-	ExposedAddress string `protobuf:"bytes,29,opt,name=exposed_address,json=exposedAddress,proto3" json:"exposed_address,omitempty"`
+	ExposedAddress string `protobuf:"bytes,28,opt,name=exposed_address,json=exposedAddress,proto3" json:"exposed_address,omitempty"`
 	// With mtls: the IP addresses of the callers that it has served without mTLS in the last minute, or
 	// that still have such a connection. Sorted, and at most 32.
-	PlaintextCallers []string `protobuf:"bytes,30,rep,name=plaintext_callers,json=plaintextCallers,proto3" json:"plaintext_callers,omitempty"`
+	PlaintextCallers []string `protobuf:"bytes,29,rep,name=plaintext_callers,json=plaintextCallers,proto3" json:"plaintext_callers,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1898,13 +1896,6 @@ func (x *EndpointHeartbeat) GetErrors() *ErrorCounts {
 func (x *EndpointHeartbeat) GetMtls() bool {
 	if x != nil {
 		return x.Mtls
-	}
-	return false
-}
-
-func (x *EndpointHeartbeat) GetAllowsPlaintext() bool {
-	if x != nil {
-		return x.AllowsPlaintext
 	}
 	return false
 }
@@ -12078,7 +12069,7 @@ var File_dona_v1_control_proto protoreflect.FileDescriptor
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a google/protobuf/field_mask.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
-	"\x05Empty\"\xaa\b\n" +
+	"\x05Empty\"\xff\a\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
@@ -12109,11 +12100,10 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\rexplore_pages\x18\x17 \x01(\rR\fexplorePages\x12\x1d\n" +
 	"\ainspect\x18\x18 \x01(\bH\x01R\ainspect\x88\x01\x01\x12,\n" +
 	"\x06errors\x18\x19 \x01(\v2\x14.dona.v1.ErrorCountsR\x06errors\x12\x12\n" +
-	"\x04mtls\x18\x1a \x01(\bR\x04mtls\x12)\n" +
-	"\x10allows_plaintext\x18\x1b \x01(\bR\x0fallowsPlaintext\x12\x10\n" +
-	"\x03tcp\x18\x1c \x01(\bR\x03tcp\x12'\n" +
-	"\x0fexposed_address\x18\x1d \x01(\tR\x0eexposedAddress\x12+\n" +
-	"\x11plaintext_callers\x18\x1e \x03(\tR\x10plaintextCallers\x1a9\n" +
+	"\x04mtls\x18\x1a \x01(\bR\x04mtls\x12\x10\n" +
+	"\x03tcp\x18\x1b \x01(\bR\x03tcp\x12'\n" +
+	"\x0fexposed_address\x18\x1c \x01(\tR\x0eexposedAddress\x12+\n" +
+	"\x11plaintext_callers\x18\x1d \x03(\tR\x10plaintextCallers\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +

@@ -209,7 +209,7 @@ func (x *CallerList) GetHealthRequests() []*HealthRequest {
 // A GET or HEAD request, or a call of /grpc.health.v1.Health/Check.
 type HealthRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`                                         // escaped, and without a query
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`                                         // escaped, with its query
 	ReadsResponse bool                   `protobuf:"varint,2,opt,name=reads_response,json=readsResponse,proto3" json:"reads_response,omitempty"` // the check requires the response's headers and body, and not only its status
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

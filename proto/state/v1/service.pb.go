@@ -668,13 +668,12 @@ type EndpointState struct {
 	Failure      string                 `protobuf:"bytes,13,opt,name=failure,proto3" json:"failure,omitempty"`                      // why it has failed or, if it only drains, why it is not healthy yet
 	Misplaced    bool                   `protobuf:"varint,14,opt,name=misplaced,proto3" json:"misplaced,omitempty"`                 // its address lies only in other regions' networks, so the head does not count it as live
 	// Snapshots with a higher version have this registration. If it is absent, it is estimated.
-	AfterVersion    *uint64 `protobuf:"varint,15,opt,name=after_version,json=afterVersion,proto3,oneof" json:"after_version,omitempty"`
-	Tcp             bool    `protobuf:"varint,16,opt,name=tcp,proto3" json:"tcp,omitempty"`
-	ExposedAddress  string  `protobuf:"bytes,17,opt,name=exposed_address,json=exposedAddress,proto3" json:"exposed_address,omitempty"` // where the application is reachable without mTLS
-	AllowsPlaintext bool    `protobuf:"varint,18,opt,name=allows_plaintext,json=allowsPlaintext,proto3" json:"allows_plaintext,omitempty"`
-	LacksMtls       bool    `protobuf:"varint,19,opt,name=lacks_mtls,json=lacksMtls,proto3" json:"lacks_mtls,omitempty"` // its service forbids plaintext, so the head does not count it as live
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	AfterVersion   *uint64 `protobuf:"varint,15,opt,name=after_version,json=afterVersion,proto3,oneof" json:"after_version,omitempty"`
+	Tcp            bool    `protobuf:"varint,16,opt,name=tcp,proto3" json:"tcp,omitempty"`
+	ExposedAddress string  `protobuf:"bytes,17,opt,name=exposed_address,json=exposedAddress,proto3" json:"exposed_address,omitempty"` // where the application is reachable without mTLS
+	LacksMtls      bool    `protobuf:"varint,18,opt,name=lacks_mtls,json=lacksMtls,proto3" json:"lacks_mtls,omitempty"`               // its service forbids plaintext, so the head does not count it as live
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *EndpointState) Reset() {
@@ -824,13 +823,6 @@ func (x *EndpointState) GetExposedAddress() string {
 		return x.ExposedAddress
 	}
 	return ""
-}
-
-func (x *EndpointState) GetAllowsPlaintext() bool {
-	if x != nil {
-		return x.AllowsPlaintext
-	}
-	return false
 }
 
 func (x *EndpointState) GetLacksMtls() bool {
@@ -3341,7 +3333,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x12\n" +
 	"\x04live\x18\x03 \x01(\rR\x04live\x12$\n" +
 	"\x0eempty_since_ms\x18\x04 \x01(\x03R\femptySinceMs\x12#\n" +
-	"\rbeside_others\x18\x05 \x01(\bR\fbesideOthers\"\xc8\x05\n" +
+	"\rbeside_others\x18\x05 \x01(\bR\fbesideOthers\"\x9d\x05\n" +
 	"\rEndpointState\x12-\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12;\n" +
 	"\x06labels\x18\x02 \x03(\v2#.state.v1.EndpointState.LabelsEntryR\x06labels\x12\x1a\n" +
@@ -3364,10 +3356,9 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\tmisplaced\x18\x0e \x01(\bR\tmisplaced\x12(\n" +
 	"\rafter_version\x18\x0f \x01(\x04H\x00R\fafterVersion\x88\x01\x01\x12\x10\n" +
 	"\x03tcp\x18\x10 \x01(\bR\x03tcp\x12'\n" +
-	"\x0fexposed_address\x18\x11 \x01(\tR\x0eexposedAddress\x12)\n" +
-	"\x10allows_plaintext\x18\x12 \x01(\bR\x0fallowsPlaintext\x12\x1d\n" +
+	"\x0fexposed_address\x18\x11 \x01(\tR\x0eexposedAddress\x12\x1d\n" +
 	"\n" +
-	"lacks_mtls\x18\x13 \x01(\bR\tlacksMtls\x1a9\n" +
+	"lacks_mtls\x18\x12 \x01(\bR\tlacksMtls\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x10\n" +
