@@ -13,6 +13,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/client/link"
 	"github.com/dodona-project/dodona/internal/process/backoff"
+	"github.com/dodona-project/dodona/internal/protocol"
 )
 
 // While a watch waits and no host is connected, the client dials each host this long after its
@@ -204,3 +205,7 @@ func (h *host) postponeDial() {
 	defer h.mu.Unlock()
 	h.nextDial = time.Now().Add(redialDelay())
 }
+
+// outlivedCertificate reports whether a host has ended a stream because the certificate of its connection
+// has expired. That is routine: the next connection has the renewed one, and a failed renewal is logged separately.
+func outlivedCertificate(err error) bool { return protocol.ReasonOf(err) == protocol.StaleCertificate }

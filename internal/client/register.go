@@ -299,7 +299,7 @@ func (r *Registration) setProblem(err error) {
 	repeated := r.problem != nil && r.problem.Error() == err.Error()
 	r.problem = err
 	r.mu.Unlock()
-	if !repeated {
+	if !repeated && !outlivedCertificate(err) {
 		r.client.opts.Log.Warn("endpoint is not registered", "endpoint", r.endpoint.ID, "service", r.endpoint.Service, "error", err)
 	}
 }

@@ -166,7 +166,7 @@ func (w *callersWatcher) loadCached() {
 
 func (w *callersWatcher) setProblem(err error) {
 	w.gate.SetProblem(err)
-	if w.problem == err.Error() {
+	if w.problem == err.Error() || outlivedCertificate(err) {
 		return
 	}
 	w.problem = err.Error()

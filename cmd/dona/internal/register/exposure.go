@@ -56,11 +56,13 @@ func (s *supervisor) exposedAddress(ctx context.Context) (exposed string, listen
 	return "", len(addresses) > 0
 }
 
-// refuse reports an exposed application as a crash, so that a watch of its variant gets a result.
+// refuse stops an exposed command, and reports a crash, so that a watch of its variant gets a result.
 func (s *supervisor) refuse(ctx context.Context, cause *exposureError) {
 	atStartup := s.registration == nil
-	if s.setHealth(context.WithoutCancel(ctx), healthChange{cause: cause}) == nil && atStartup {
-		s.stopChild() // it must not stay reachable while no host is
+	err := s.setHealth(context.WithoutCancel(ctx), healthChange{cause: cause})
+	s.stopChild() // first, because no host may be available
+	if err == nil && atStartup {
 		s.awaitCrashRecord(ctx)
 	}
+	s.deregister(context.WithoutCancel(ctx), s.registration, s.starting)
 }

@@ -131,7 +131,6 @@ func Run(ctx context.Context, c Config) (err error) {
 			}
 			return err
 		}
-		defer s.child.Close()
 		s.exited = s.child.Exited()
 		s.Log.Info("command started", "pid", c.Command.Process.Pid)
 	}
@@ -142,7 +141,9 @@ func Run(ctx context.Context, c Config) (err error) {
 	}
 	if exposure, ok := errors.AsType[*exposureError](err); ok {
 		s.refuse(ctx, exposure)
-	} else if crashed {
+		return err
+	}
+	if crashed {
 		err = s.reportCrash(ctx)
 	} else if err == nil {
 		mayHaveCallers := s.drain(context.WithoutCancel(ctx))
@@ -409,6 +410,7 @@ func (s *supervisor) terminate() (abandon func()) {
 // stopChild waits for the whole process group, because a wrapper script can exit
 // while the server that it started is still shutting down.
 func (s *supervisor) stopChild() {
+	defer s.child.Close()
 	if s.child.Gone() {
 		return
 	}

@@ -139,10 +139,12 @@ func (s *Sidecar) serveHTTP(server *proxy.Server) serveFunc {
 // Variables returns the addresses of the local ports, as NAME=VALUE.
 func (s *Sidecar) Variables() []string { return s.variables }
 
-// Withdraw closes the mTLS port of an HTTP service to new connections, so that callers fail over. It
-// waits until no request can arrive on an open one, but not for the requests in flight.
+// Withdraw closes the mTLS port to new connections, so that callers fail over. It waits until no
+// request can arrive on an open one, but not for the requests in flight. It ends TCP connections,
+// because a database may not stop while it has sessions.
 func (s *Sidecar) Withdraw() {
-	if !s.config.MTLS || s.config.TCP {
+	if s.config.TCP {
+		s.inbound.stop()
 		return
 	}
 	select {

@@ -114,3 +114,16 @@ func TestACommandStartsInFrontOfARunningServer(t *testing.T) {
 	port := s.Port()
 	s.start("register", "pay", "--variant v1 --address 127.0.0.1:%s --health http://%s/ -- python3 -m http.server -b 127.0.0.1 %[1]s", port, backend)
 }
+
+func TestADatabaseThatWaitsForItsSessionsStopsCleanly(t *testing.T) {
+	s := newSystem(t, "node")
+	s.Write("db.js", `const server = require("net").createServer(c => c.on("error", () => {}).resume().write("db\n"));
+server.listen(process.env.PORT, "127.0.0.1");
+process.on("SIGTERM", () => server.close());`)
+	db := s.start("run", "db", "--variant v1 --tcp --mtls -- node db.js")
+	_, local := s.caller("pay", "tcp:db", "")
+	pooled := s.session(local, "db")
+	db.Signal(syscall.SIGTERM)
+	db.ExpectExit(0)
+	s.expectClosed(pooled)
+}

@@ -54,6 +54,7 @@ With --mtls, dona accepts mTLS on --address, and forwards to --app-address.`,
 			if o.Endpoint.Variant == "" || o.Endpoint.Address == "" {
 				return cliapp.Usagef("--variant and --address are required; see dona register --help")
 			}
+			o.useTCPDefaults(cmd.Flags())
 			if err := cmp.Or(o.sidecar.parse(len(args) > 1), o.complete(args[0]), o.setCommand(args[1:])); err != nil {
 				return err
 			}
@@ -113,10 +114,10 @@ func (o *options) addFlags(f *pflag.FlagSet, addressUsage string) {
 	f.DurationVar(&o.Health.Interval, "health-interval", time.Second, "time between health checks")
 	f.DurationVar(&o.Health.Timeout, "health-timeout", 2*time.Second, "timeout of one health check")
 	f.IntVar(&o.Health.Failures, "health-failures", 3, "consecutive failed checks before the endpoint is withdrawn")
-	f.DurationVar(&o.DrainTimeout, "drain-timeout", 30*time.Second, "how long to wait for clients to finish their calls")
+	f.DurationVar(&o.DrainTimeout, "drain-timeout", 30*time.Second, "how long to wait for clients to finish their calls; 3s with --tcp")
 	f.DurationVar(&o.LastDrainTimeout, "last-drain-timeout", 0, "shorter --drain-timeout if no other endpoint can serve (default: none)")
 	f.StringVar(&o.stopSignal, "stop-signal", "TERM", "signal that stops the command: TERM, INT, QUIT, HUP, USR1, USR2 or WINCH; only TERM on Windows")
-	f.DurationVar(&o.StopTimeout, "stop-timeout", 10*time.Second, "how long the command has to exit after the stop signal before it is killed")
+	f.DurationVar(&o.StopTimeout, "stop-timeout", 10*time.Second, "how long the command has to exit after the stop signal before it is killed; 1m with --tcp")
 }
 
 // complete validates the flags and fills in the derived settings.

@@ -64,6 +64,7 @@ $DONA_RUN_FLAGS has the flags that apply unless the command line sets them.`,
 			if err := cmp.Or(o.checkRehearsal(), o.sidecar.parse(true)); err != nil {
 				return err
 			}
+			o.useTCPDefaults(cmd.Flags())
 			target, err := a.HostAddress()
 			if err != nil {
 				return err

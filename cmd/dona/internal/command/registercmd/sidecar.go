@@ -23,6 +23,11 @@ const (
 
 	// streamGrace is how long a stream stays open after its variant is withdrawn, as in dona proxy.
 	streamGrace = 30 * time.Second
+
+	// A TCP service is unavailable while it drains, and pooled sessions never end by themselves.
+	tcpDrainTimeout = 3 * time.Second
+	// A database may have much to write before it exits.
+	tcpStopTimeout = time.Minute
 )
 
 // sidecarFlags are the flags for mTLS and calls by name that are not settings of the endpoint.
@@ -82,6 +87,16 @@ func (o *options) completeMTLS() error {
 		return cliapp.Usagef("--app-address must differ from --address, on which dona accepts mTLS")
 	}
 	return nil
+}
+
+// useTCPDefaults changes the timeouts that the user has not set.
+func (o *options) useTCPDefaults(f *pflag.FlagSet) {
+	if o.Endpoint.TCP && !f.Changed("drain-timeout") {
+		o.DrainTimeout = tcpDrainTimeout
+	}
+	if o.Endpoint.TCP && !f.Changed("stop-timeout") {
+		o.StopTimeout = tcpStopTimeout
+	}
 }
 
 func (o *options) hasSidecar() bool { return o.sidecar.mtls || len(o.sidecar.calls) > 0 }

@@ -39,13 +39,12 @@ func followVariant(ctx context.Context, a *cliapp.App, w *workload.Workload, e d
 		if err == nil || ctx.Err() != nil {
 			return
 		}
-		if code := status.Code(err); code != logged {
-			logged = code
-			w.Log.Warn("cannot watch the variant; the application keeps running", "error", err)
-		}
 		wait := rejectedRetry
 		if protocol.ReasonOf(err) == protocol.StaleCertificate { // the next connection has the renewed one
 			wait = expiredRetry
+		} else if code := status.Code(err); code != logged {
+			logged = code
+			w.Log.Warn("cannot watch the variant; the application keeps running", "error", err)
 		}
 		if backoff.Sleep(ctx, wait) != nil {
 			return
