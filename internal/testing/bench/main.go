@@ -87,6 +87,7 @@ var jobs = append([]job{
 	{"gateways", "CPU per keep-alive request with one and with four gateways on one host", gatewaysJob, false},
 	{"crawl", "a gateway's memory and metric series in a crawl of a million sites", crawlJob, false},
 	{"proxy", "dona proxy vs. other reverse proxies during a rollout, 1 KiB responses", proxyJob, false},
+	{"sidecar", "both sides of a call through dona run, with mTLS", only(sidecarJob), false},
 	{"page", "a first visit to a page of 676 KB through compressing proxies", only(pageJob), false},
 	{"compare", "dona compare without a browser vs. curl, for pages of 20 KB from nginx", only(compareJob), false},
 	{"rehearsal", "dona proxy with and without remembering pages, 1 KiB responses", only(rehearsalJob), false},
@@ -105,6 +106,7 @@ func main() {
 	asFar()                          // nor the upstream proxies
 	asLoad()                         // nor their clients
 	asReference()                    // nor the forward proxy that is a peer
+	asOrigin()                       // nor the application behind dona run
 	name := flag.String("job", "", "run this job only")
 	file := flag.String("write", "", "update the tables in this file")
 	flag.Parse()

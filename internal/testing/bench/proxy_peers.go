@@ -28,7 +28,7 @@ type proxySetup struct {
 	inspect   bool   // the rollout has that setting
 }
 
-var earlierDona = flag.String("dona", "", "proxy, inspect: compare with this dona program, such as an earlier release, instead of the other proxies")
+var earlierDona = flag.String("dona", "", "proxy, inspect, sidecar: compare with this dona program, such as an earlier release, instead of the other proxies")
 
 func (s proxySetup) contenders() []*contender {
 	ours := &contender{name: "dona proxy", start: func(address string) (int, func(), error) { return s.dona("dona", s.dir+"/dona", address) }}
