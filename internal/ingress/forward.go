@@ -34,8 +34,9 @@ type forwarding struct {
 	proxied  httputil.ProxyRequest
 	out      http.Request
 	url      url.URL
-	header   http.Header // of out
-	values   []string    // storage for header
+	header   http.Header  // of out
+	values   []string     // storage for header
+	streamed streamedBody // storage for out
 	response *http.Response
 	visit    *visit // storage; nil until a request is sticky
 
@@ -96,7 +97,7 @@ func (x *forwarding) Value(key any) any {
 	if key == (inboundHeaderKey{}) {
 		return x.proxied.In.Header
 	}
-	if traced.Value(key) == nil {
+	if traced.Value(key) == nil || ingressrule.IsGRPC(&x.out) { // gRPC has no informational responses
 		return x.Context.Value(key)
 	}
 	return httptrace.WithClientTrace(x.Context, &httptrace.ClientTrace{Got1xxResponse: x.inform}).Value(key)
@@ -151,7 +152,8 @@ func (x *forwarding) received(err error) error {
 	}
 	// An HTTP/2 transport does not notice cancellation while it reads the request body.
 	isHTTP2 := x.out.ProtoMajor == 2 && x.response.ProtoMajor == 2
-	if out := x.response.Request; isHTTP2 && out != nil && out.Body != nil {
+	isUploading := isHTTP2 && !x.streamed.ended.Load()
+	if out := x.response.Request; isUploading && out != nil && out.Body != nil {
 		context.AfterFunc(out.Context(), func() { closeBody(out.Body) })
 	}
 	return nil
@@ -275,11 +277,27 @@ func (x *forwarding) brokeOff(err error) error {
 // borrowBody returns nil, or a body that the caller must close before its handler returns. An HTTP/2
 // transport has to close the real body, to end a stream whose client is not sending.
 func (x *forwarding) borrowBody() io.Closer {
-	if x.out.Body == nil || x.out.ProtoMajor == 2 {
+	if x.out.Body == nil {
+		return nil
+	}
+	if x.out.ProtoMajor == 2 {
+		x.streamed.ReadCloser, x.out.Body = x.out.Body, &x.streamed
 		return nil
 	}
 	x.out.Body = &borrowedBody{Reader: x.out.Body}
 	return x.out.Body
+}
+
+// streamedBody is an HTTP/2 request body.
+type streamedBody struct {
+	io.ReadCloser
+	ended atomic.Bool // no further read can block
+}
+
+func (b *streamedBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	b.ended.Store(err != nil)
+	return n, err
 }
 
 // borrowedBody is an HTTP/1 request body that the server closes. Closing it from the

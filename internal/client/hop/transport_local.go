@@ -15,5 +15,5 @@ func NewLocalTransport(plaintext func(idleTimeout time.Duration) http.RoundTripp
 	if plaintext == nil {
 		plaintext = func(idle time.Duration) http.RoundTripper { return proxyHTTP1(nil, idle) }
 	}
-	return newReusePolicy(localIdleTimeout, plaintext), proxyHTTP2(nil, defaultIdleTimeout)
+	return newReusePolicy(localIdleTimeout, plaintext), ProxyConfig{Plaintext: plaintext}.http2Pool(nil, defaultIdleTimeout)
 }

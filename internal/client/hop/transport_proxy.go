@@ -2,6 +2,7 @@ package hop
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
 	"net"
 	"net/http"
@@ -28,6 +29,12 @@ type ProxyConfig struct {
 type TLSPool interface {
 	// UseTLS is called before the first request.
 	UseTLS(h *Handshaker)
+}
+
+// HTTP2Sockets is a result of ProxyConfig.Plaintext that also has sockets for the HTTP/2 client of net/http.
+type HTTP2Sockets interface {
+	// AdoptHTTP2 replaces a new TCP connection.
+	AdoptHTTP2(net.Conn) net.Conn
 }
 
 // ProxyTransport holds a proxy's connections to one service.
@@ -59,7 +66,7 @@ func NewProxyTransport(s *client.Service, c ProxyConfig) ProxyTransport {
 	}
 	handshaker := NewHandshaker(config)
 	http1 := newServiceTransport(s, newReusePolicy(idleTimeout, func(idle time.Duration) http.RoundTripper { return c.http1Pool(handshaker, idle) }))
-	http2 := newServiceTransport(s, proxyHTTP2Pools(config))
+	http2 := newServiceTransport(s, c.http2Pools(config))
 	if c.TLS != nil {
 		http1.choice.Always = false
 		if config == nil {
@@ -69,7 +76,7 @@ func NewProxyTransport(s *client.Service, c ProxyConfig) ProxyTransport {
 	}
 	if identity != nil {
 		http1.secureHTTP1(identity, max(cmp.Or(c.MTLSIdleTimeout, c.IdleTimeout, MTLSIdleTimeout), 0), c.http1Pool)
-		http2.advertised = proxyHTTP2Pools(identity)
+		http2.advertised = c.http2Pools(identity)
 		http2.unadvertised = http2.advertised
 	}
 	return ProxyTransport{Scheme: scheme, HTTP1: http1, HTTP2: http2}
@@ -102,17 +109,28 @@ func (t *ProxyTransport) CloseIdleConnections() {
 	}
 }
 
-func proxyHTTP2Pools(config *tls.Config) http.RoundTripper {
-	return newHTTP2Pools(func(idle time.Duration) http.RoundTripper { return proxyHTTP2(config, idle) })
+func (c ProxyConfig) http2Pools(config *tls.Config) http.RoundTripper {
+	return newHTTP2Pools(func(idle time.Duration) http.RoundTripper { return c.http2Pool(config, idle) })
 }
 
-func proxyHTTP2(config *tls.Config, idleTimeout time.Duration) *http.Transport {
+func (c ProxyConfig) http2Pool(config *tls.Config, idleTimeout time.Duration) *http.Transport {
 	if config != nil {
 		config = config.Clone()
 		config.NextProtos = []string{"h2"}
 	}
 	http2 := proxyHTTP1(NewHandshaker(config), idleTimeout)
-	http2.DialContext, http2.Protocols = (&net.Dialer{Timeout: connectTimeout}).DialContext, &http.Protocols{}
+	var sockets HTTP2Sockets
+	if c.Plaintext != nil {
+		sockets, _ = c.Plaintext(idleTimeout).(HTTP2Sockets)
+	}
+	http2.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, network, address)
+		if err != nil || sockets == nil {
+			return conn, err
+		}
+		return sockets.AdoptHTTP2(conn), nil
+	}
+	http2.Protocols = &http.Protocols{}
 	http2.Protocols.SetHTTP2(config != nil)
 	http2.Protocols.SetUnencryptedHTTP2(config == nil)
 	return http2

@@ -3,6 +3,7 @@ package proxy
 import (
 	"context"
 	"os"
+	"runtime"
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/gctune"
@@ -13,6 +14,10 @@ const (
 	minGCPercent = 20
 	maxGCPercent = 800
 	largeHeap    = 32 << 20 // beyond this, the setting approaches Go's default
+
+	// singleThreadInterval applies to dona run. There a collection takes several milliseconds from the
+	// one thread that serves requests, and four a second would be a quarter of the cost of moderate gRPC traffic.
+	singleThreadInterval = 2 * time.Second
 
 	// heavyGarbage is the rate, in bytes per second, at which collections would take about a tenth
 	// of the CPU time. Busy HTTP/2 connections exceed it.
@@ -30,8 +35,12 @@ func TuneGC(ctx context.Context, bufferBytes int64) {
 	if limit := float64(bufferBytes); limit > 0 {
 		buffers = max(minBufferTotal, 4*limit)
 	}
+	interval := gcInterval
+	if runtime.GOMAXPROCS(0) == 1 {
+		interval = singleThreadInterval
+	}
 	gctune.Start(ctx, func(live, garbageRate float64) int {
-		allowance := garbageRate * gcInterval.Seconds()
+		allowance := min(garbageRate*interval.Seconds(), largeHeap)
 		if garbageRate > heavyGarbage {
 			allowance = largeHeap
 		}

@@ -21,7 +21,7 @@ const statusClientClosed = 499
 
 // handle has a small frame, so that the stack of a new goroutine does not grow before reserveStack.
 func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
-	if r.ProtoMajor == 2 && r.ContentLength == 0 {
+	if r.ProtoMajor == 2 {
 		reserveStack()
 	}
 	s.serveRequest(w, r)
@@ -140,11 +140,11 @@ type response struct {
 
 	compressor *compressor // nil if the body is forwarded unchanged
 
-	result   ingress.Result
-	status   int
-	bytes    int64
-	limited  bool // the HTTP/2 stream has a write deadline
-	complete bool // the handler was not aborted
+	result    ingress.Result
+	status    int
+	bytes     int64
+	unflushed bool // the HTTP/2 stream may have buffered data
+	complete  bool // the handler was not aborted
 }
 
 func (w *response) rejectTooLarge() {
@@ -197,11 +197,12 @@ func (w *response) Write(p []byte) (int, error) {
 
 // send writes to the client.
 func (w *response) send(p []byte) (int, error) {
-	w.limitWrite(true)
-	n, err := w.ResponseWriter.Write(p)
-	if w.bytes += int64(n); w.limited && !w.sentAll() { // otherwise finish would set it again
-		w.limitWrite(false)
+	if w.request.ProtoMajor == 2 {
+		defer startStallTimer(w.ResponseWriter, w.server.config.ClientTimeout).stop()
+		w.unflushed = true
 	}
+	n, err := w.ResponseWriter.Write(p)
+	w.bytes += int64(n)
 	return n, err
 }
 
@@ -215,22 +216,11 @@ func (w *response) FlushError() error {
 	if w.compressor != nil {
 		w.compressor.stopCollecting()
 	}
-	w.limitWrite(true)
-	defer w.limitWrite(false)
+	if w.unflushed { // flow control does not apply to headers
+		defer startStallTimer(w.ResponseWriter, w.server.config.ClientTimeout).stop()
+		w.unflushed = false
+	}
 	return http.NewResponseController(w.ResponseWriter).Flush()
-}
-
-// limitWrite sets or clears the write deadline of an HTTP/2 stream, which flow
-// control can block even though its connection is writable.
-func (w *response) limitWrite(on bool) {
-	if w.request.ProtoMajor != 2 || on == w.limited {
-		return
-	}
-	var deadline time.Time
-	if w.limited = on; on {
-		deadline = time.Now().Add(w.server.config.ClientTimeout)
-	}
-	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(deadline)
 }
 
 func (w *response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
@@ -286,7 +276,9 @@ func (w *response) finish() {
 	case "no_endpoint", "upstream_error":
 		s.warn("request failed", "service", result.Service, "endpoint", result.Endpoint.Address, "reason", result.Reason, "error", result.Err)
 	}
-	w.limitWrite(true) // for the data that is still buffered
+	if w.unflushed { // net/http sends the rest after the handler has returned
+		_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(s.config.ClientTimeout))
+	}
 	if w.upload != nil {
 		w.upload.detach()
 		sent := w.sentAll()

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"io"
@@ -15,6 +16,9 @@ import (
 	"github.com/dodona-project/dodona/internal/client/hop"
 	"github.com/dodona-project/dodona/internal/client/mtls"
 )
+
+// http2Preface starts a connection with plaintext HTTP/2.
+const http2Preface = "PRI * HTTP/2.0\r\n"
 
 // pollingSocket is a socket.Conn on Linux. It reports a departed peer without being read.
 type pollingSocket interface {
@@ -82,7 +86,7 @@ func (c *http1Conn) serve() net.Conn {
 			return secure
 		}
 		if secure.ConnectionState().NegotiatedProtocol == "h2" {
-			c.client.batchWrites()
+			c.client.useHTTP2()
 			return secure
 		}
 		c.reader.Reset(secure)
@@ -180,6 +184,9 @@ func (c *http1Conn) markReceived() {
 
 // replay returns the connection with its buffered bytes still to be read.
 func (c *http1Conn) replay() net.Conn {
+	if bytes.HasPrefix(c.reader.Buffered(), []byte(http2Preface)) {
+		c.client.useHTTP2()
+	}
 	conn := &replayConn{Conn: c.conn, reader: &c.reader}
 	if c.request.TLS != nil {
 		return replayTLSConn{conn}

@@ -116,20 +116,36 @@ type clientConn struct {
 	net.Conn  // not *net.TCPConn, whose ReadFrom would bypass Write
 	timeout   time.Duration
 	release   func()
-	origin    mtls.Origin                // set only on the mTLS port of an application
-	batch     atomic.Pointer[writeBatch] // set for HTTP/2
-	congested atomic.Bool                // a write has had to wait
-	idleSince atomic.Int64               // nanoseconds after epoch; 0 = not idle
+	origin    mtls.Origin                  // set only on the mTLS port of an application
+	batch     atomic.Pointer[http2Batches] // set for HTTP/2
+	congested atomic.Bool                  // a write has had to wait
+	idleSince atomic.Int64                 // nanoseconds after epoch; 0 = not idle
 }
 
-func (c *clientConn) batchWrites() { c.batch.Store(&writeBatch{send: c.send, abort: c.Conn.Close}) }
+type http2Batches struct {
+	in  socket.ReadBatch
+	out socket.WriteBatch
+}
+
+// useHTTP2 makes the connection combine small reads and writes.
+func (c *clientConn) useHTTP2() {
+	abort := func() { _ = c.Conn.Close() }
+	c.batch.Store(&http2Batches{in: socket.ReadBatch{Source: c.Conn}, out: socket.WriteBatch{Send: c.send, Failed: abort}})
+}
+
+func (c *clientConn) Read(p []byte) (int, error) {
+	if batch := c.batch.Load(); batch != nil {
+		return batch.in.Read(p)
+	}
+	return c.Conn.Read(p)
+}
 
 func (c *clientConn) Write(p []byte) (int, error) {
 	if batch := c.batch.Load(); batch != nil {
 		if !c.congested.Load() {
-			return batch.Write(p)
+			return batch.out.Write(p)
 		}
-		batch.flush() // the end of a slow download must be sent before net/http closes the connection
+		batch.out.Flush() // the end of a slow download must be sent before net/http closes the connection
 	}
 	return c.send(p)
 }
@@ -154,7 +170,7 @@ func (c *clientConn) Close() error {
 	if batch := c.batch.Load(); batch != nil {
 		// The last frames are still sent, unless the client has stopped reading.
 		defer time.AfterFunc(closeWait, func() { _ = c.Conn.Close() }).Stop()
-		batch.flush()
+		batch.out.Flush()
 	}
 	c.release()
 	return c.Conn.Close()

@@ -142,6 +142,8 @@ func (s *Server) Serve(ctx context.Context, public net.Listener, admin, redirect
 	server.ConnContext = s.connContext
 	// By default, one upload that its endpoint does not read uses up the connection's window.
 	server.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 1 << 20, MaxReceiveBufferPerConnection: 4<<20 - 1}
+	// A Go client holds a buffer of this size for each open stream, and 512 KiB by default.
+	server.HTTP2.MaxReadFrameSize = 16 << 10
 	server.Protocols = &http.Protocols{}
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetHTTP2(s.config.Secure() || s.inbound != nil)

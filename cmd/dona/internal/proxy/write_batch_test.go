@@ -15,7 +15,7 @@ func batchedPipe(t *testing.T) (*clientConn, net.Conn) {
 	near, far := net.Pipe()
 	t.Cleanup(func() { _ = far.Close() })
 	c := &clientConn{Conn: near, timeout: time.Minute, release: func() {}}
-	c.batchWrites()
+	c.useHTTP2()
 	return c, far
 }
 
