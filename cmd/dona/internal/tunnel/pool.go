@@ -38,14 +38,15 @@ func (p *pool) open(ctx context.Context, address string, config *tls.Config) (*s
 		return nil, err
 	}
 	config.NextProtos = []string{protocolName}
-	secure := tls.Client(raw, config)
+	records := newRecordSocket(raw)
+	secure := tls.Client(records, config)
 	handshake, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	if err := secure.HandshakeContext(handshake); err != nil {
 		_ = raw.Close()
 		return nil, err
 	}
-	return tunnel{secure: secure, socket: raw}.open(ctx)
+	return tunnel{secure: secure, records: records, socket: raw}.open(ctx)
 }
 
 // open closes the tunnel if it fails.

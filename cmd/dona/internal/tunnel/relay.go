@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// bufferSize is two full TLS records.
-const bufferSize = 32 << 10
+// bufferSize is four full TLS records.
+const bufferSize = 4 * recordSize
 
 var buffers = sync.Pool{New: func() any { return new([bufferSize]byte) }}
 

@@ -43,13 +43,14 @@ func (c cancelingConn) Close() error {
 func (s *Server) serveTunnel(accepting, running context.Context, raw net.Conn) {
 	ctx, cancel := context.WithCancel(running)
 	defer cancel()
-	conn, err := s.admission.Gate.Handshake(accepting, cancelingConn{raw, cancel}, s.tls)
+	records := newRecordSocket(raw)
+	conn, err := s.admission.Gate.Handshake(accepting, cancelingConn{records, cancel}, s.tls)
 	if err != nil {
 		_ = raw.Close()
 		return
 	}
 	origin := mtls.OriginOf(conn)
-	t := tunnel{secure: conn, socket: origin.Conn}
+	t := tunnel{secure: conn, records: records, socket: origin.Conn}
 	defer t.close()
 	secure, isTLS := conn.(*tls.Conn)
 	if !isTLS || secure.ConnectionState().NegotiatedProtocol != protocolName {

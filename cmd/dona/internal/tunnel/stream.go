@@ -46,8 +46,9 @@ const (
 
 // A tunnel is a TLS connection, and the socket below it. Closing the socket never blocks.
 type tunnel struct {
-	secure net.Conn
-	socket io.Closer
+	secure  net.Conn
+	records *recordSocket
+	socket  io.Closer
 }
 
 func (t tunnel) close() { _ = t.socket.Close() }
@@ -55,8 +56,7 @@ func (t tunnel) close() { _ = t.socket.Close() }
 // writeFrame sends frame, whose first headerSize bytes it overwrites.
 func (t tunnel) writeFrame(kind frameType, frame []byte) error {
 	binary.BigEndian.PutUint32(frame, uint32(kind)<<24|uint32(len(frame)-headerSize))
-	_, err := t.secure.Write(frame)
-	return err
+	return t.records.writeThrough(t.secure, frame)
 }
 
 func (t tunnel) send(kind frameType, text string) error {
@@ -126,8 +126,9 @@ func (s *stream) await() error {
 	return nil
 }
 
+// read waits for the rest of the frame, which its sender has written in one piece.
 func (s *stream) read(p []byte) (int, error) {
-	n, err := s.secure.Read(p[:min(len(p), s.left)])
+	n, err := io.ReadFull(s.secure, p[:min(len(p), s.left)])
 	s.left -= n
 	return n, broken(err)
 }
