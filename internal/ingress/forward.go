@@ -277,7 +277,7 @@ func (x *forwarding) brokeOff(err error) error {
 // borrowBody returns nil, or a body that the caller must close before its handler returns. An HTTP/2
 // transport has to close the real body, to end a stream whose client is not sending.
 func (x *forwarding) borrowBody() io.Closer {
-	if x.out.Body == nil {
+	if _, arrived := x.out.Body.(*hop.ArrivedBody); arrived || x.out.Body == nil {
 		return nil
 	}
 	if x.out.ProtoMajor == 2 {

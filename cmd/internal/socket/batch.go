@@ -78,9 +78,9 @@ func (b *WriteBatch) flushLocked() {
 	b.buffer, b.length = nil, 0
 }
 
-// A ReadBatch combines the small reads of an HTTP/2 connection: net/http reads each frame's header
-// and payload separately, and TLS reads little more than a record. It holds a buffer only while that has
-// unread data. One goroutine uses it at a time.
+// A ReadBatch combines small reads: net/http reads the header and the payload of each HTTP/2 frame
+// separately, and TLS reads little more than a record. It holds a buffer only while that has unread
+// data, and only if Source is a Conn. One goroutine uses it at a time.
 type ReadBatch struct {
 	Source io.Reader
 

@@ -143,7 +143,7 @@ func (a *attempt) outgoing(body io.ReadCloser, ownTransport bool) *http.Request 
 	a.call.Preview = a.Purpose == purpose.Preview
 	a.call.NoUploadTimeout = h.NoUploadTimeout
 	a.call.Address, a.call.Region, a.call.Version = a.Pick.Endpoint.Address, a.Pick.Endpoint.Region, a.Pick.Version()
-	uploads := reqkind.HasBody(req) && !inMemory(req)
+	uploads := reqkind.HasBody(req) && !inMemory(req) && Arrived(body, req.ContentLength) == nil
 	a.call.Aborter = a // any stream ends when its caller loses access
 	_, notifies := ctx.(CancelNotifier)
 	onlyResponseIsAborted := h.Timeout == 0 && !uploads

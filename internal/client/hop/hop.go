@@ -105,7 +105,9 @@ func (h *Hop) tryEndpoints(base http.RoundTripper, req *http.Request, first *cli
 			return resp, err
 		}
 		var next error
-		if reqkind.HasBody(req) && !a.upload.reclaim() {
+		if arrived, ok := body.(*ArrivedBody); ok && a.upload == nil {
+			body = NewArrivedBody(arrived.data)
+		} else if reqkind.HasBody(req) && !a.upload.reclaim() {
 			if req.GetBody == nil {
 				return nil, err
 			}

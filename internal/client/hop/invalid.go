@@ -45,6 +45,8 @@ func (a *attempt) rootCause(err error) error {
 		if a.upload.unread() && a.Req.ContentLength <= 0 {
 			req.Trailer = a.Req.Trailer
 		}
+	} else if arrived, ok := a.out.Body.(*ArrivedBody); ok {
+		req.Body = NewArrivedBody(arrived.data)
 	} else if reqkind.HasBody(req) {
 		body, bodyErr := req.GetBody()
 		if bodyErr != nil {

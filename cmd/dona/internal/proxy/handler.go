@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/dodona-project/dodona/internal/client/hop"
 	"github.com/dodona-project/dodona/internal/ingress"
 	"github.com/dodona-project/dodona/internal/routing/ingressrule"
 )
@@ -32,7 +33,8 @@ func (s *Server) serveRequest(rw http.ResponseWriter, r *http.Request) {
 		return
 	}
 	var w *response
-	if own, ok := rw.(*http1Response); ok && r.ContentLength == 0 { // an upload can outlive its request
+	uploads := r.ContentLength != 0 && hop.Arrived(r.Body, r.ContentLength) == nil
+	if own, ok := rw.(*http1Response); ok && !uploads { // an upload can outlive its request
 		w = &own.record
 	} else {
 		w = new(response)
@@ -45,7 +47,7 @@ func (s *Server) serveRequest(rw http.ResponseWriter, r *http.Request) {
 		w.fromMonitor = isShipCheck(r)
 	}
 	// A gRPC stream may be quiet for long and has no meaningful total size.
-	if r.ContentLength != 0 && !w.grpc {
+	if uploads && !w.grpc {
 		w.upload = &upload{body: r.Body, control: http.NewResponseController(rw), timeout: s.config.ClientTimeout}
 		r = r.WithContext(r.Context()) // a copy: net/http inspects the original body
 		r.Body = w.upload

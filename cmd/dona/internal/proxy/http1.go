@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"io"
@@ -16,9 +17,6 @@ import (
 	"github.com/dodona-project/dodona/internal/client/hop"
 	"github.com/dodona-project/dodona/internal/client/mtls"
 )
-
-// http2Preface starts a connection with plaintext HTTP/2.
-const http2Preface = "PRI * HTTP/2.0\r\n"
 
 // pollingSocket is a socket.Conn on Linux. It reports a departed peer without being read.
 type pollingSocket interface {
@@ -155,12 +153,18 @@ func (c *http1Conn) serveRequest() (reusable bool) {
 		}
 	}()
 	var body *http1Body
-	if r.Body = http.NoBody; r.ContentLength != 0 {
+	switch {
+	case r.ContentLength == 0:
+		r.Body = http.NoBody
+		c.markReceived()
+	case c.hasArrived(r.ContentLength):
+		r.Body = hop.NewArrivedBody(bytes.Clone(c.reader.Buffered()[:r.ContentLength]))
+		c.reader.Discard(int(r.ContentLength))
+		c.markReceived()
+	default:
 		body = &http1Body{conn: c}
 		body.content.Reset(&c.reader, r.ContentLength)
 		r.Body = body
-	} else {
-		c.markReceived()
 	}
 	c.listener.handler.ServeHTTP(w, r)
 	reusable = w.finish()
@@ -169,7 +173,15 @@ func (c *http1Conn) serveRequest() (reusable bool) {
 		return false
 	}
 	clear(r.Header)
+	r.Body = nil
 	return reusable
+}
+
+// hasArrived reports whether a whole body is in the read buffer, and within every limit.
+func (c *http1Conn) hasArrived(length int64) bool {
+	config := &c.listener.server.config
+	buffered := int64(len(c.reader.Buffered()))
+	return length > 0 && length <= min(buffered, cmp.Or(config.MaxBodyBytes, buffered), cmp.Or(config.BufferBytes, buffered))
 }
 
 // markReceived frees the read buffer, unless it holds the next request, and starts to
@@ -184,9 +196,6 @@ func (c *http1Conn) markReceived() {
 
 // replay returns the connection with its buffered bytes still to be read.
 func (c *http1Conn) replay() net.Conn {
-	if bytes.HasPrefix(c.reader.Buffered(), []byte(http2Preface)) {
-		c.client.useHTTP2()
-	}
 	conn := &replayConn{Conn: c.conn, reader: &c.reader}
 	if c.request.TLS != nil {
 		return replayTLSConn{conn}
@@ -205,6 +214,10 @@ func (c *replayConn) Read(p []byte) (int, error) {
 	}
 	c.reader.Release()
 	return c.Conn.Read(p)
+}
+
+func (c *replayConn) startsHTTP2() bool {
+	return bytes.HasPrefix(c.reader.Buffered(), []byte("PRI * HTTP/2.0\r\n"))
 }
 
 func (c *replayConn) CloseWrite() error { return closeWrite(c.Conn) }

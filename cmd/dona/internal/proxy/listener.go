@@ -90,6 +90,9 @@ func (l *listener) serve(tcp net.Conn, admitted bool) {
 	} else if conn = serveHTTP1(l, conn, watcher); conn == nil {
 		return
 	}
+	if plaintext, ok := conn.(*replayConn); ok && plaintext.startsHTTP2() {
+		client.useHTTP2()
+	}
 	select {
 	case l.others <- conn:
 	case <-l.closed.Done():

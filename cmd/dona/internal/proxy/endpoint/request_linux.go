@@ -16,6 +16,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"github.com/dodona-project/dodona/cmd/internal/wire"
+	"github.com/dodona-project/dodona/internal/client/hop"
 )
 
 const (
@@ -50,10 +51,10 @@ func validate(req *http.Request) error {
 	return nil
 }
 
-// send writes a request without a body, or starts to upload one that has a body.
+// send writes a request whose body is absent or has arrived, or starts to upload it.
 func (x *exchange) send(req *http.Request) error {
-	w := &x.writer
-	if hasBody(req) {
+	w, arrived := &x.writer, hop.Arrived(req.Body, req.ContentLength)
+	if hasBody(req) && arrived == nil {
 		x.upload = &upload{done: make(chan bool, 1)}
 		w = &x.upload.writer
 	}
@@ -61,7 +62,11 @@ func (x *exchange) send(req *http.Request) error {
 	w.Append(func(to []byte) []byte { return appendHead(to, req, x.transport.idleTimeout == 0) })
 	if x.upload == nil {
 		defer w.Release()
-		return w.Flush()
+		err := cmp.Or(w.Put(arrived), w.Flush())
+		if arrived != nil {
+			return nil // as for an upload, the endpoint may have responded before it stopped reading
+		}
+		return err
 	}
 	if httpguts.HeaderValuesContainsToken(req.Header["Expect"], "100-continue") {
 		x.upload.proceed = make(chan bool, 1)
@@ -117,6 +122,9 @@ func (u *upload) decide(proceed bool) {
 func (u *upload) sent() bool {
 	if u == nil {
 		return true
+	}
+	if len(u.done) > 0 { // saves a timer
+		return <-u.done
 	}
 	select {
 	case whole := <-u.done:
