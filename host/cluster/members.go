@@ -163,10 +163,20 @@ func (n *Node) PeersWithin(tx store.ReadTx, d time.Duration) ([]*statev1.HostRec
 
 // WithoutBoundaries lists the live hosts that ignore regions. One can join until the store's
 // format is raised.
-func WithoutBoundaries(tx store.ReadTx) (ids []string, _ error) {
+func WithoutBoundaries(tx store.ReadTx) ([]string, error) {
+	return liveHosts(tx, func(host *statev1.HostRecord) bool { return !host.EnforcesBoundaries })
+}
+
+// WithoutConnectionRules lists the live hosts that ignore mTLS and TCP services, which came with
+// format 2 of the store.
+func WithoutConnectionRules(tx store.ReadTx) ([]string, error) {
+	return liveHosts(tx, func(host *statev1.HostRecord) bool { return host.Format < 2 })
+}
+
+func liveHosts(tx store.ReadTx, matches func(*statev1.HostRecord) bool) (ids []string, _ error) {
 	hosts, err := hostsWithin(tx, memberGone, "")
 	for _, host := range hosts {
-		if !host.EnforcesBoundaries {
+		if matches(host) {
 			ids = append(ids, host.Id)
 		}
 	}

@@ -104,10 +104,9 @@ func (c connectionEditor) set(actor string, req *donav1.SetServicePolicyRequest)
 	return c.setPlaintext(actor, *req.Plaintext)
 }
 
-// requireCurrentHosts rejects a rule that some host of the cluster would ignore. The hosts that
-// predate these rules are those that predate boundaries.
+// requireCurrentHosts rejects a rule that some host of the cluster would ignore.
 func requireCurrentHosts(tx store.ReadTx, rule string) error {
-	old, err := cluster.WithoutBoundaries(tx)
+	old, err := cluster.WithoutConnectionRules(tx)
 	if err != nil || len(old) == 0 {
 		return err
 	}

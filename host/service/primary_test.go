@@ -222,7 +222,7 @@ func TestSecondDatabaseCannotTakeThePrimarysID(t *testing.T) {
 func TestRulesWaitForEveryHostToBeUpgraded(t *testing.T) {
 	join := func(w *world) {
 		w.update(func(tx store.Tx) error {
-			return errors.Join(store.Save(tx, "host/old", &statev1.HostRecord{Id: "old"}), tx.IndexPut("host", "old", uint64(tx.Now().UnixMilli())))
+			return errors.Join(store.Save(tx, "host/old", &statev1.HostRecord{Id: "old", EnforcesBoundaries: true}), tx.IndexPut("host", "old", uint64(tx.Now().UnixMilli())))
 		})
 	}
 	w, _ := newWorldWithClock(t)

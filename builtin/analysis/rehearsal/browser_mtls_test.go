@@ -26,7 +26,8 @@ func TestBrowserOpensAnMTLSCanary(t *testing.T) {
 			mux.Handle(path, handler)
 		}
 		server := httptest.NewUnstartedServer(mux)
-		if source := ca.Source("/svc/web"); mtls {
+		if mtls {
+			source := ca.Source("/svc/web")
 			server.Listener = tls.NewListener(server.Listener, tlsconfig.MTLSServerConfig(source, source, tlsconfig.AuthorizeAny()))
 		}
 		server.Start()

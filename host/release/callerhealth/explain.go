@@ -160,6 +160,8 @@ func (d diagnosis) whyUnavailable(variant string, instances []*statev1.EndpointS
 		switch {
 		case e.Misplaced:
 			return fmt.Sprintf("has no usable instance (%s is not in the networks of region %s)", e.Endpoint.Address, e.Endpoint.Region)
+		case e.LacksMtls:
+			return fmt.Sprintf("has no usable instance (%s lacks mTLS, and plaintext is forbidden)", e.Endpoint.Address)
 		case e.Failure != "":
 			return fmt.Sprintf("has no healthy instance (%s: %s)", e.Endpoint.Address, e.Failure)
 		case e.Failed, e.Out:

@@ -237,7 +237,7 @@ func (r *Reporter) deliver(b *donav1.StatsBatch) delivery {
 			r.dropped.Add(lost)
 			if now := time.Now(); lost > 0 && now.Sub(r.told) >= tellPause {
 				r.told = now
-				r.cfg.Log.Warn("host dropped report items; check for a long outage, clock skew, or a deleted service or variant", "items", lost, "of", items)
+				r.cfg.Log.Warn("host dropped report items; check for a long outage, clock skew, lost access, or a deleted service or variant", "items", lost, "of", items)
 			}
 			return answered
 		}

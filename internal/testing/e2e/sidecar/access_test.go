@@ -98,6 +98,22 @@ func TestServersCloseTheConnectionsOfAnExcludedCaller(t *testing.T) {
 	}
 }
 
+func TestForbiddingPlaintextEndsItsConnections(t *testing.T) {
+	s := newSystem(t)
+	_, app := s.serveHTTP(websocket.Handler(func(conn *websocket.Conn) { _, _ = io.Copy(conn, conn) }).ServeHTTP)
+	s.start("register", "pay", "--variant v1 --address %s", app).Stop(systest.Patience)
+	_, address := s.secure("pay", "", app)
+	config, err := websocket.NewConfig("ws://"+address, "http://"+address)
+	s.Must(err)
+	socket, err := websocket.NewClient(config, s.dial(address))
+	s.Must(err)
+	s.UntilPrinted("PLAINTEXT CALLER", "dona status pay")
+
+	s.MustPrint(0, "pay now rejects plaintext from 127.0.0.1", "dona policy set pay --plaintext=false")
+	s.expectClosed(socket)
+	s.awaitResponse("http://"+address, "403 pay requires mTLS")
+}
+
 func TestATCPPortNeverAcceptsPlaintext(t *testing.T) {
 	s := newSystem(t)
 	plain := s.start("register", "db", "--variant v1 --tcp --address %s", s.serveTCP(greetAndEcho("db")))

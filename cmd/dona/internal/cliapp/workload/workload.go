@@ -18,11 +18,12 @@ var nonWorkloadPath = regexp.MustCompile(`^/(admin|host|controller|[^/]+/(worker
 
 // Options configure the SDK client of a long-running command.
 type Options struct {
-	Caller string      // caller service; a workload identity's own service overrides it
-	Region string      // caller region, or empty
-	Cache  dona.Option // nil = no disk cache
-	Enroll TokenFlags
-	MTLS   bool // call endpoints over mTLS; ignored without an identity, which the command must reject
+	Caller  string      // caller service; a workload identity's own service overrides it
+	Region  string      // caller region, or empty
+	Cache   dona.Option // nil = no disk cache
+	Enroll  TokenFlags
+	NoCalls bool // it routes nothing, so it has no telemetry to export
+	MTLS    bool // call endpoints over mTLS; ignored without an identity, which the command must reject
 }
 
 // Workload is the SDK client of a long-running command. It outlives the command's context,
@@ -68,7 +69,10 @@ func Dial(ctx context.Context, a *cliapp.App, o Options, extra ...dona.Option) (
 	}
 	caller := cmp.Or(w.Service, o.Caller)
 	options = append(options, dona.WithCaller(caller, o.Region))
-	if w.telemetry = startTelemetry(context.WithoutCancel(ctx), a.Getenv, caller, w.Log); w.telemetry != nil {
+	if !o.NoCalls {
+		w.telemetry = startTelemetry(context.WithoutCancel(ctx), a.Getenv, caller, w.Log)
+	}
+	if w.telemetry != nil {
 		options = append(options, dona.WithObserver(w.telemetry.observer))
 	}
 	if w.Client, err = dona.Dial(context.WithoutCancel(ctx), hosts, append(options, extra...)...); err != nil {

@@ -253,7 +253,7 @@ func (o *options) dial(ctx context.Context, a *cliapp.App) (*workload.Workload, 
 		o.Command.Stdout, o.Command.Stderr = a.Stdout, a.Stderr
 	}
 	service := o.Endpoint.Service
-	options := workload.Options{Caller: service, Region: o.Endpoint.Region, Enroll: o.enroll}
+	options := workload.Options{Caller: service, Region: o.Endpoint.Region, Enroll: o.enroll, NoCalls: len(o.sidecar.calls) == 0}
 	if o.hasSidecar() {
 		options.Cache = dona.WithCacheDir("") // the default, so that the application can restart without a host
 	}

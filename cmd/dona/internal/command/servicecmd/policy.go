@@ -67,15 +67,22 @@ in the database first.`,
 				return err
 			}
 			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
-				if request.Residency != nil && !cmd.Flags().Changed("rule-id") { // the host replaces the whole rule
-					current, err := c.StatusIfExists(args[0])
-					if err != nil {
+				keepsRuleID := request.Residency != nil && !cmd.Flags().Changed("rule-id") // the host replaces the whole rule
+				forbidsPlaintext := request.Plaintext != nil && !request.GetPlaintext()
+				var before *donav1.StatusReply
+				if keepsRuleID || forbidsPlaintext {
+					if before, err = c.StatusIfExists(args[0]); err != nil {
 						return err
 					}
-					request.Residency.RuleId = current.GetPolicy().GetResidency().GetRuleId()
+				}
+				if keepsRuleID {
+					request.Residency.RuleId = before.GetPolicy().GetResidency().GetRuleId()
 				}
 				if _, err := cliapp.Call(c, "policy of "+args[0], c.Control.SetServicePolicy, request); err != nil {
 					return err
+				}
+				if forbidsPlaintext {
+					warnPlaintextCallers(a, args[0], before.GetConnections().GetPlaintextCallers())
 				}
 				return showPolicy(a, c, request)
 			})
@@ -217,4 +224,14 @@ func awaitNextPlan(c *cliapp.Conn, status *donav1.StatusReply) *donav1.StatusRep
 		}
 	}
 	return status
+}
+
+// warnPlaintextCallers names the latest of the callers that a service has just started to reject.
+func warnPlaintextCallers(a *cliapp.App, service string, callers []*donav1.PlaintextCaller) {
+	if len(callers) == 0 {
+		return
+	}
+	latest := callers[0]
+	a.Warnf("%s now rejects plaintext from %s, last seen at %s (addresses in the last day: %d); to undo this, run dona policy set %[1]s --plaintext=true",
+		service, render.Clean(latest.GetAddress()), time.UnixMilli(latest.GetLastSeenUnixMs()).UTC().Format("2006-01-02 15:04 UTC"), len(callers))
 }
