@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
