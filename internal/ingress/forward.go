@@ -138,7 +138,8 @@ func (x *forwarding) send(upstream *ingressUpstream, config *Config) (err error)
 
 func (x *forwarding) usesHTTP2(always bool) bool {
 	req := x.proxied.Out
-	wanted := always || ingressrule.IsGRPC(req) || x.transparent && req.ProtoMajor == 2
+	keepsHTTP2 := x.transparent && req.ProtoMajor == 2
+	wanted := always || keepsHTTP2 || ingressrule.IsGRPC(req)
 	return wanted && len(req.Header["Upgrade"]) == 0
 }
 
@@ -152,8 +153,9 @@ func (x *forwarding) received(err error) error {
 	}
 	// An HTTP/2 transport does not notice cancellation while it reads the request body.
 	isHTTP2 := x.out.ProtoMajor == 2 && x.response.ProtoMajor == 2
-	isUploading := isHTTP2 && !x.streamed.ended.Load()
-	if out := x.response.Request; isUploading && out != nil && out.Body != nil {
+	out := x.response.Request
+	isUploading := out != nil && out.Body != nil && !x.streamed.ended.Load()
+	if isHTTP2 && isUploading {
 		context.AfterFunc(out.Context(), func() { closeBody(out.Body) })
 	}
 	return nil
