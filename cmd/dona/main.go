@@ -20,7 +20,7 @@ func main() {
 	os.Exit(cli.Main(context.Background(), os.Args[1:]))
 }
 
-// shrinkRuntime suits the commands that run beside every instance and carry no traffic. A second
+// shrinkRuntime suits the commands that run beside every instance, and carry at most its traffic. A second
 // thread would only search for work at each timer. The application does not inherit these settings.
 func shrinkRuntime() {
 	if os.Getenv("GOMAXPROCS") == "" {

@@ -177,7 +177,7 @@ func (x *forwarding) switchProtocols(w http.ResponseWriter, errorLog *log.Logger
 	proxy := httputil.ReverseProxy{Rewrite: func(*httputil.ProxyRequest) {}, Transport: x, ErrorHandler: x.failed, ErrorLog: errorLog}
 	req := *x.proxied.Out
 	req.Trailer = nil // the upload may still write to it
-	proxy.ServeHTTP(w, &req)
+	proxy.ServeHTTP(upgradeWriter{w}, &req)
 }
 
 // RoundTrip gives switchProtocols the response that has already arrived.

@@ -31,7 +31,7 @@ type PortConfig struct {
 
 func (c PortConfig) newServer() *Server {
 	config := Config{MaxConnections: portConnections, ClientTimeout: portStall, ShutdownTimeout: c.ShutdownTimeout, Log: c.Log}
-	return &Server{client: c.Client, config: config, warnings: rate.NewLimiter(1, 10)}
+	return &Server{client: c.Client, config: config, warnings: rate.NewLimiter(1, 10), besideApplication: true}
 }
 
 // NewCallPort returns the server through which an application calls one service.

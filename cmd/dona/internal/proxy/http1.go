@@ -36,12 +36,13 @@ type http1Conn struct {
 	client   *clientConn
 	ctx      connContext
 
-	reader   wire.Reader
-	inbound  wire.Inbound
-	request  *http.Request
-	response http1Response
-	started  bool        // the first request has arrived
-	received atomic.Bool // a request is being served and its body has been read
+	reader    wire.Reader
+	inbound   wire.Inbound
+	request   *http.Request
+	response  http1Response
+	started   bool        // the first request has arrived
+	received  atomic.Bool // a request is being served and its body has been read
+	halfClose *halfClose
 
 	mu   sync.Mutex
 	idle bool // between requests
@@ -53,6 +54,10 @@ func newHTTP1Conn(l *listener, conn net.Conn, socket pollingSocket) *http1Conn {
 	c.request = (&http.Request{Header: http.Header{}, RemoteAddr: conn.RemoteAddr().String()}).WithContext(&c.ctx)
 	c.response = http1Response{conn: conn, request: c.request, header: http.Header{}}
 	c.response.writer.Reset(conn)
+	// dona closes a connection with mTLS only to cancel its request.
+	if _, isTLS := conn.(*tls.Conn); l.server.besideApplication && !isTLS {
+		c.halfClose = new(halfClose)
+	}
 	return c
 }
 
@@ -60,6 +65,7 @@ func newHTTP1Conn(l *listener, conn net.Conn, socket pollingSocket) *http1Conn {
 func serveHTTP1(l *listener, conn net.Conn, socket pollingSocket) (other net.Conn) {
 	c := newHTTP1Conn(l, conn, socket)
 	defer c.ctx.cancel()
+	defer c.halfClose.stop()
 	defer context.AfterFunc(l.draining, c.drain)()
 	socket.OnHangup(c.checkClient)
 	if other = c.serve(); other == nil {
@@ -139,7 +145,11 @@ func (c *http1Conn) drain() {
 // checkClient cancels the request if the client has left. During an upload, reading the
 // body detects that instead.
 func (c *http1Conn) checkClient() {
-	if c.socket.HungUp() && (c.received.Load() || c.listener.running.Err() != nil) {
+	if !c.socket.HungUp() {
+		return
+	}
+	hasLeft := c.received.Load() && !c.halfClose.recognize(c.ctx.abort)
+	if hasLeft || c.listener.running.Err() != nil {
 		c.ctx.abort()
 	}
 }
@@ -190,6 +200,7 @@ func (c *http1Conn) markReceived() {
 	if len(c.reader.Buffered()) == 0 {
 		c.reader.Release()
 	}
+	c.halfClose.noteRequest()
 	c.received.Store(true)
 	c.checkClient()
 }

@@ -78,6 +78,8 @@ type Server struct {
 	membership *membership        // nil unless this is one of them
 	inbound    *inbound           // nil unless this is the mTLS port of an application
 
+	besideApplication bool // it is one of the ports of dona run
+
 	collectedBytes atomic.Int64 // of the bodies that are compressed in one step
 
 	inFlight    atomic.Int64
@@ -183,7 +185,7 @@ func (s *Server) Serve(ctx context.Context, public net.Listener, admin, redirect
 	}
 	s.stopping.Store(true)
 	leave()
-	if s.metrics != nil { // otherwise it is one of the ports of dona run
+	if !s.besideApplication {
 		s.config.Log.Info("shutting down", "in_flight", s.inFlight.Load())
 	}
 	if !errors.Is(context.Cause(ctx), ErrReplaced) {

@@ -77,6 +77,9 @@ func (s *Sidecar) openCall(call Call) error {
 			return err
 		}
 		serve = s.serveHTTP(server)
+		if err := s.client().Go(func(ctx context.Context) { s.warnIfTCP(ctx, call.Service) }); err != nil {
+			return err
+		}
 	}
 	l, err := call.listen()
 	if err != nil {
@@ -86,6 +89,23 @@ func (s *Sidecar) openCall(call Call) error {
 	s.variables = append(s.variables, call.variables(l.Addr())...)
 	s.calls.start(l, serve)
 	return nil
+}
+
+// warnIfTCP names the fix for a missing tcp: prefix. A database driver sends no request that could fail.
+func (s *Sidecar) warnIfTCP(ctx context.Context, name string) {
+	service := s.client().Service(name)
+	for {
+		changed := service.Changed()
+		if settings := service.Settings(); settings != nil && settings.Connection.GetTcp() {
+			s.config.Log.Warn(name + " is a TCP service, but its local port accepts only HTTP; use --call tcp:" + name)
+			return
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // Listen accepts mTLS at a registered address, in place of any earlier one.

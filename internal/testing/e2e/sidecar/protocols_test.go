@@ -3,6 +3,7 @@
 package sidecar
 
 import (
+	"bufio"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -36,6 +37,17 @@ func describeRequest(w http.ResponseWriter, r *http.Request) {
 	_, _ = fmt.Fprint(w, r.Proto, " ", r.RequestURI, " caller=", h["Dona-Caller"], h["Dona_caller"], " unit=", h["Dona-Forwarded-Unit"], " for=", h["X-Forwarded-For"])
 }
 
+func echoAfterHalfClose(w http.ResponseWriter, _ *http.Request) {
+	conn, buffered, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		return
+	}
+	defer conn.Close()
+	_, _ = io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: echo\r\n\r\n")
+	received, _ := io.ReadAll(buffered)
+	_, _ = conn.Write(received)
+}
+
 func checksum(r io.Reader) string {
 	sum := crc32.NewIEEE()
 	n, err := io.Copy(sum, r)
@@ -59,6 +71,7 @@ func TestHTTPPassesBothSides(t *testing.T) {
 	mux.HandleFunc("/", describeRequest)
 	mux.HandleFunc("/upload", func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, checksum(r.Body)) })
 	mux.Handle("/socket", websocket.Handler(func(conn *websocket.Conn) { _, _ = io.Copy(conn, conn) }))
+	mux.HandleFunc("/echo", echoAfterHalfClose)
 	_, app := s.serveHTTP(mux.ServeHTTP)
 	server, _ := s.secure("pay", "", app)
 	caller, local := s.caller("web", "pay", "")
@@ -80,6 +93,27 @@ func TestHTTPPassesBothSides(t *testing.T) {
 		s.Must(errors.Join(websocket.Message.Send(socket, message), websocket.Message.Receive(socket, &echo)))
 		s.expect(echo, message)
 	}
+
+	// A WebSocket client waits for the response before it sends, but other protocols need not.
+	upgraded := s.dial(local)
+	_, err = io.WriteString(upgraded, "GET /echo HTTP/1.1\r\nHost: pay\r\nConnection: Upgrade\r\nUpgrade: echo\r\n\r\nearly")
+	s.Must(err)
+	replies := bufio.NewReader(upgraded)
+	switched, err := http.ReadResponse(replies, nil)
+	s.Must(err)
+	s.Must(errors.Join(switched.Body.Close(), upgraded.CloseWrite()))
+	echo, err := io.ReadAll(replies)
+	s.Must(err)
+	s.expect(string(echo), "early")
+
+	// A pause between the request and its end makes the caller seem to have left, so one success suffices.
+	systest.Until(t, "a response on a half-closed connection", func() bool {
+		conn := s.dial(local)
+		_, err := io.WriteString(conn, "GET / HTTP/1.1\r\nHost: pay\r\n\r\n")
+		s.Must(errors.Join(err, conn.CloseWrite()))
+		response, _ := io.ReadAll(conn)
+		return strings.Contains(string(response), "caller=[web]")
+	})
 
 	resp, err := (&http.Client{Transport: direct}).Post(url+"/upload", "", largeUpload())
 	s.Must(err)
@@ -180,6 +214,6 @@ func TestTheWrongKindOfCallNamesTheFix(t *testing.T) {
 		t.Error("a TCP connection has reached an HTTP service")
 	}
 	caller.WaitForOutput("pay is not a TCP service")
+	caller.WaitForOutput("use --call tcp:db")
 	s.awaitResponse("http://"+db, "50")
-	caller.WaitForOutput("--call tcp:db")
 }
