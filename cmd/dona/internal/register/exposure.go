@@ -9,8 +9,9 @@ import (
 	"time"
 )
 
-// exposureInterval is how often a healthy application's listeners are inspected again.
-const exposureInterval = 10 * time.Second
+// exposureInterval is how often a healthy application's listeners are inspected again. The kernel
+// visits every socket of the machine for that.
+const exposureInterval = time.Minute
 
 // exposureError means that other machines can reach the application without mTLS.
 type exposureError struct{ address, want string }

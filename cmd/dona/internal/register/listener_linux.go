@@ -1,6 +1,8 @@
 package register
 
 import (
+	"bufio"
+	"bytes"
 	"context"
 	"encoding/binary"
 	"encoding/hex"
@@ -68,21 +70,31 @@ func listenAddresses(_ context.Context, port string) []netip.AddrPort {
 
 // listeningOn returns the addresses of the sockets that listen on port, by inode.
 func listeningOn(port int) map[string]netip.AddrPort {
-	const address, state, inode, listening = 1, 3, 9, "0A"
-	sockets, suffix := map[string]netip.AddrPort{}, fmt.Sprintf(":%04X", port)
-	for _, file := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
-		table, _ := os.ReadFile(file) // missing if the protocol is disabled
-		for line := range strings.Lines(string(table)) {
-			f := strings.Fields(line)
-			if len(f) <= inode || f[state] != listening {
-				continue
-			}
-			if ip, found := strings.CutSuffix(f[address], suffix); found {
-				sockets[f[inode]] = netip.AddrPortFrom(parseKernelIP(ip), uint16(port))
-			}
+	sockets := map[string]netip.AddrPort{}
+	addListeners(sockets, "/proc/net/tcp", port)
+	addListeners(sockets, "/proc/net/tcp6", port)
+	return sockets
+}
+
+// addListeners allocates only for a listener, because a busy machine's table has megabytes.
+func addListeners(sockets map[string]netip.AddrPort, table string, port int) {
+	const address, inode = 1, 9
+	file, err := os.Open(table)
+	if err != nil { // the protocol is disabled
+		return
+	}
+	defer func() { _ = file.Close() }()
+	suffix := fmt.Sprintf(":%04X", port)
+	listening := []byte(":0000 0A ") // no remote port, and the state
+	for lines := bufio.NewScanner(file); lines.Scan(); {
+		if !bytes.Contains(lines.Bytes(), listening) {
+			continue
+		}
+		f := strings.Fields(lines.Text())
+		if ip, found := strings.CutSuffix(f[address], suffix); found && len(f) > inode {
+			sockets[f[inode]] = netip.AddrPortFrom(parseKernelIP(ip), uint16(port))
 		}
 	}
-	return sockets
 }
 
 // parseKernelIP parses an address that is printed as 32-bit words in the machine's byte order.
