@@ -25,7 +25,8 @@ func TestTheFixedRunIsAlwaysTheSame(t *testing.T) {
 	c := newCheckout(t)
 	first := c.run(0)
 	c.expect("targets", first.targets(), fixedTargets...)
-	c.expect("long tests", first.after("test-long "), "example.com/m", "example.com/m/internal/testing/e2e/boundaries", "example.com/m/"+sharedPackage)
+	const e2e = "example.com/m/internal/testing/e2e/"
+	c.expect("long tests", first.after("test-long "), "example.com/m", e2e+"boundaries", "example.com/m/"+sharedPackage, e2e+"sidecar")
 	for call, want := range map[string]int{
 		"race-quick example.com/m/host/api":   1,
 		"test example.com/m/host/api":         0,
