@@ -46,7 +46,7 @@ func TestANewServiceServesOnlyItsHealthChecksInPlaintext(t *testing.T) {
 		t.Errorf("a POST returns %q", got)
 	}
 
-	s.dona(`policy set pay --probe http --probe-config {"path":"/ready?deep=1"}`)
+	s.dona(`policy set pay --probe http --probe-config {"path":"/ready?deep=1","allow":["loopback"]}`)
 	systest.Until(t, "the host's health check to reach the application", probed.Load)
 	s.expect(get(url+"/ready?deep=1"), "200")
 	s.awaitResponse(url+"/ready?deep=2", "403")
