@@ -152,11 +152,13 @@ func TestRequestsFailOverWhileAnApplicationIsNotListening(t *testing.T) {
 	s.awaitResponse(url, "200 second")
 
 	s.Must(first.Close())
-	for _, method := range []string{http.MethodGet, http.MethodPost} {
-		for range 40 {
-			body := strings.TrimPrefix(method, http.MethodGet)
-			s.expect(send(direct, method, url, body), "200 second")
-		}
+	for range 40 {
+		s.expect(get(url), "200 second")
+	}
+	// That caller has ejected the endpoint by now, so another one has to send the writes.
+	_, local = s.caller("billing", "pay", "")
+	for range 200 {
+		s.expect(send(direct, http.MethodPost, "http://"+local, "order"), "200 second")
 	}
 }
 
