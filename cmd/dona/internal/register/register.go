@@ -56,8 +56,8 @@ type Config struct {
 	// AppAddress is where the application listens, if dona accepts mTLS for it at Endpoint.Address.
 	AppAddress string
 
-	// RefuseExposure stops a command that other machines can reach without mTLS. Otherwise the hosts
-	// are told.
+	// RefuseExposure stops a command that other machines can reach without mTLS. Otherwise the
+	// registration reports that.
 	RefuseExposure bool
 
 	// Withdraw makes callers fail over if the hosts could not tell them to. Optional.

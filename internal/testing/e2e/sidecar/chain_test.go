@@ -23,7 +23,7 @@ type chain struct {
 }
 
 func newChain(t *testing.T) *chain {
-	c := &chain{system: newSystem(t, "python3", "node")}
+	c := &chain{}
 	for _, python := range []string{"python3", "/usr/bin/python3"} {
 		if exec.Command(python, "-c", "import psycopg2").Run() == nil {
 			c.python = python
@@ -32,6 +32,7 @@ func newChain(t *testing.T) *chain {
 	if c.python == "" {
 		t.Skip("missing tool: python3-psycopg2")
 	}
+	c.system = newSystem(t, "node")
 	c.postgres = systest.StartPostgres(t, c.Address())
 	c.postgres.SQL("CREATE TABLE orders (caller text)")
 	c.secure("db", "--tcp", c.postgres.Address)
