@@ -68,8 +68,9 @@ type Proxy struct {
 	Via               upstream.Proxy // address and credentials, including the password
 	Labels            map[string]string
 
-	health controlplanev1.Health
-	denied []string
+	health      controlplanev1.Health
+	denied      []string
+	deniedSites []string
 }
 
 // Routing is a rule that matches requests and determines how proxies are selected for them.
@@ -85,6 +86,11 @@ type Routing struct {
 	Policy        *target.Policy
 	BanStatuses   []uint32      // response statuses that suspend a proxy for this routing
 	BanDuration   time.Duration // 0 = the worker decides
+	SiteRequests  int           // allowed in any SitePeriod for each site and proxy; 0 = no limit
+	SitePeriod    time.Duration
+
+	// DeniedAt lists, by host name, the sorted IDs of proxies whose check URL fails at that site.
+	DeniedAt map[string][]string
 
 	view    *View
 	hosts   target.Hosts
@@ -96,6 +102,7 @@ type Routing struct {
 	healthy, suspect tier // SUSPECT proxies are used only when no other can be
 
 	inGrace *Routing // replaces it during the outage grace period; nil = requests are rejected
+	whole   *Routing // of which labels have selected this part; nil = it is whole
 }
 
 // tier is what a pick may choose from.
@@ -126,6 +133,7 @@ type Request struct {
 	ClientIP string
 	Sticky   string                   // the client's sticky session key; may be empty
 	Header   func(name string) string // returns a request header; may be nil
+	Labels   []Label                  // that the proxy must have
 }
 
 // Route returns the first routing that matches, nil when none does.
@@ -248,7 +256,7 @@ func (w *Worker) proxy(c *content, m *controlplanev1.Proxy, received int64) (*Pr
 	return &Proxy{
 		ID: m.GetProxyId(), Upstream: m.GetUpstream(), CredentialVersion: m.GetCredentialVersion(), Via: via, Labels: m.GetLabels(),
 		slot: w.slots.get(m.GetProxyId()), epoch: m.GetAssignmentEpoch(), capacity: m.GetCapacity(), until: until,
-		health: m.GetHealth(), denied: m.GetDeniedRoutings(),
+		health: m.GetHealth(), denied: m.GetDeniedRoutings(), deniedSites: m.GetDeniedSites(),
 	}, nil
 }
 
@@ -256,6 +264,7 @@ func (w *Worker) routing(m *controlplanev1.Routing, proxies []*Proxy) (*Routing,
 	r := &Routing{
 		Name: m.GetName(), OnUnavailable: m.GetOnUnavailable(), WaitTimeout: m.GetWaitTimeout().AsDuration(), Resolve: m.GetResolve(), Stickiness: m.GetStickiness(),
 		BanStatuses: m.GetBanStatuses(), BanDuration: max(m.GetBanDuration().AsDuration(), 0),
+		SiteRequests: int(m.GetPerSite().GetRequests()), SitePeriod: m.GetPerSite().GetPeriod().AsDuration(), DeniedAt: map[string][]string{},
 		ports: slices.Sorted(slices.Values(m.GetMatch().GetPorts())), clients: m.GetMatch().GetClients(), methods: m.GetMatch().GetMethods(),
 	}
 	switch {
@@ -299,6 +308,9 @@ func (w *Worker) routing(m *controlplanev1.Routing, proxies []*Proxy) (*Routing,
 			continue
 		}
 		others++
+		for _, site := range proxy.deniedSites {
+			r.DeniedAt[site] = append(r.DeniedAt[site], proxy.ID)
+		}
 		if proxy.Via.SOCKS4() {
 			r.IPv4Only = append(r.IPv4Only, proxy.ID)
 		}

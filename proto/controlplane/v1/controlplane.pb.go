@@ -352,7 +352,7 @@ func (x Stickiness_Mode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Stickiness_Mode.Descriptor instead.
 func (Stickiness_Mode) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{11, 0}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{12, 0}
 }
 
 type Proxy_Protocol int32
@@ -410,7 +410,7 @@ func (x Proxy_Protocol) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Proxy_Protocol.Descriptor instead.
 func (Proxy_Protocol) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{12, 0}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{13, 0}
 }
 
 type Outcome_Request int32
@@ -459,7 +459,7 @@ func (x Outcome_Request) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome_Request.Descriptor instead.
 func (Outcome_Request) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{21, 0}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{22, 0}
 }
 
 // The conclusion of the worker's outlier detection.
@@ -518,7 +518,7 @@ func (x Outcome_Verdict) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome_Verdict.Descriptor instead.
 func (Outcome_Verdict) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{21, 1}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{22, 1}
 }
 
 type Outcome_Stage int32
@@ -573,7 +573,7 @@ func (x Outcome_Stage) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome_Stage.Descriptor instead.
 func (Outcome_Stage) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{21, 2}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{22, 2}
 }
 
 type HealthObservation_Result int32
@@ -625,7 +625,7 @@ func (x HealthObservation_Result) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HealthObservation_Result.Descriptor instead.
 func (HealthObservation_Result) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{31, 0}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{32, 0}
 }
 
 type ProxyStatus_State int32
@@ -689,7 +689,7 @@ func (x ProxyStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ProxyStatus_State.Descriptor instead.
 func (ProxyStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{45, 0}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{46, 0}
 }
 
 type Avoidance_Kind int32
@@ -741,7 +741,7 @@ func (x Avoidance_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Avoidance_Kind.Descriptor instead.
 func (Avoidance_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{46, 0}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{47, 0}
 }
 
 type UpdateProxyRequest_Action int32
@@ -793,7 +793,7 @@ func (x UpdateProxyRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UpdateProxyRequest_Action.Descriptor instead.
 func (UpdateProxyRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{47, 0}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{48, 0}
 }
 
 type DrainTicket_State int32
@@ -848,7 +848,7 @@ func (x DrainTicket_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DrainTicket_State.Descriptor instead.
 func (DrainTicket_State) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{52, 0}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{53, 0}
 }
 
 type RegisterWorkerRequest struct {
@@ -1578,6 +1578,7 @@ type Routing struct {
 	// Response statuses that suspend a proxy for this routing. Sent only with accept_bans.
 	BanStatuses   []uint32             `protobuf:"varint,11,rep,packed,name=ban_statuses,json=banStatuses,proto3" json:"ban_statuses,omitempty"`
 	BanDuration   *durationpb.Duration `protobuf:"bytes,12,opt,name=ban_duration,json=banDuration,proto3" json:"ban_duration,omitempty"` // absent = the worker's ejection backoff
+	PerSite       *SiteRate            `protobuf:"bytes,13,opt,name=per_site,json=perSite,proto3" json:"per_site,omitempty"`             // absent = no limit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1696,6 +1697,66 @@ func (x *Routing) GetBanDuration() *durationpb.Duration {
 	return nil
 }
 
+func (x *Routing) GetPerSite() *SiteRate {
+	if x != nil {
+		return x.PerSite
+	}
+	return nil
+}
+
+// Each worker starts at most so many requests and tunnels in any period, for each site and proxy.
+type SiteRate struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Requests      uint32                 `protobuf:"varint,1,opt,name=requests,proto3" json:"requests,omitempty"`
+	Period        *durationpb.Duration   `protobuf:"bytes,2,opt,name=period,proto3" json:"period,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SiteRate) Reset() {
+	*x = SiteRate{}
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SiteRate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SiteRate) ProtoMessage() {}
+
+func (x *SiteRate) ProtoReflect() protoreflect.Message {
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SiteRate.ProtoReflect.Descriptor instead.
+func (*SiteRate) Descriptor() ([]byte, []int) {
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *SiteRate) GetRequests() uint32 {
+	if x != nil {
+		return x.Requests
+	}
+	return 0
+}
+
+func (x *SiteRate) GetPeriod() *durationpb.Duration {
+	if x != nil {
+		return x.Period
+	}
+	return nil
+}
+
 type RoutingMatch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Hosts         []string               `protobuf:"bytes,1,rep,name=hosts,proto3" json:"hosts,omitempty"` // exact or *.suffix; empty = any
@@ -1708,7 +1769,7 @@ type RoutingMatch struct {
 
 func (x *RoutingMatch) Reset() {
 	*x = RoutingMatch{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[8]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1720,7 +1781,7 @@ func (x *RoutingMatch) String() string {
 func (*RoutingMatch) ProtoMessage() {}
 
 func (x *RoutingMatch) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[8]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1733,7 +1794,7 @@ func (x *RoutingMatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoutingMatch.ProtoReflect.Descriptor instead.
 func (*RoutingMatch) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{8}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RoutingMatch) GetHosts() []string {
@@ -1775,7 +1836,7 @@ type UpstreamRef struct {
 
 func (x *UpstreamRef) Reset() {
 	*x = UpstreamRef{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[9]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1787,7 +1848,7 @@ func (x *UpstreamRef) String() string {
 func (*UpstreamRef) ProtoMessage() {}
 
 func (x *UpstreamRef) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[9]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1800,7 +1861,7 @@ func (x *UpstreamRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpstreamRef.ProtoReflect.Descriptor instead.
 func (*UpstreamRef) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{9}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *UpstreamRef) GetName() string {
@@ -1838,7 +1899,7 @@ type TargetPolicy struct {
 
 func (x *TargetPolicy) Reset() {
 	*x = TargetPolicy{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[10]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1850,7 +1911,7 @@ func (x *TargetPolicy) String() string {
 func (*TargetPolicy) ProtoMessage() {}
 
 func (x *TargetPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[10]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1863,7 +1924,7 @@ func (x *TargetPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetPolicy.ProtoReflect.Descriptor instead.
 func (*TargetPolicy) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{10}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TargetPolicy) GetAllowHosts() []string {
@@ -1919,7 +1980,7 @@ type Stickiness struct {
 
 func (x *Stickiness) Reset() {
 	*x = Stickiness{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[11]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1931,7 +1992,7 @@ func (x *Stickiness) String() string {
 func (*Stickiness) ProtoMessage() {}
 
 func (x *Stickiness) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[11]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1944,7 +2005,7 @@ func (x *Stickiness) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stickiness.ProtoReflect.Descriptor instead.
 func (*Stickiness) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{11}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Stickiness) GetMode() Stickiness_Mode {
@@ -1984,6 +2045,7 @@ type Proxy struct {
 	Health            Health                 `protobuf:"varint,12,opt,name=health,proto3,enum=controlplane.v1.Health" json:"health,omitempty"`
 	DeniedRoutings    []string               `protobuf:"bytes,13,rep,name=denied_routings,json=deniedRoutings,proto3" json:"denied_routings,omitempty"` // routings whose TARGET checks failed
 	Labels            map[string]string      `protobuf:"bytes,14,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	DeniedSites       []string               `protobuf:"bytes,15,rep,name=denied_sites,json=deniedSites,proto3" json:"denied_sites,omitempty"`     // host names of check URLs that fail through it; it serves other sites
 	ProtocolHint      bool                   `protobuf:"varint,20,opt,name=protocol_hint,json=protocolHint,proto3" json:"protocol_hint,omitempty"` // no check has confirmed protocol yet, and a probe may try others
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -1991,7 +2053,7 @@ type Proxy struct {
 
 func (x *Proxy) Reset() {
 	*x = Proxy{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[12]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2003,7 +2065,7 @@ func (x *Proxy) String() string {
 func (*Proxy) ProtoMessage() {}
 
 func (x *Proxy) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[12]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2016,7 +2078,7 @@ func (x *Proxy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proxy.ProtoReflect.Descriptor instead.
 func (*Proxy) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{12}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Proxy) GetProxyId() string {
@@ -2117,6 +2179,13 @@ func (x *Proxy) GetLabels() map[string]string {
 	return nil
 }
 
+func (x *Proxy) GetDeniedSites() []string {
+	if x != nil {
+		return x.DeniedSites
+	}
+	return nil
+}
+
 func (x *Proxy) GetProtocolHint() bool {
 	if x != nil {
 		return x.ProtocolHint
@@ -2134,7 +2203,7 @@ type CredentialRef struct {
 
 func (x *CredentialRef) Reset() {
 	*x = CredentialRef{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[13]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2146,7 +2215,7 @@ func (x *CredentialRef) String() string {
 func (*CredentialRef) ProtoMessage() {}
 
 func (x *CredentialRef) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[13]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2159,7 +2228,7 @@ func (x *CredentialRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CredentialRef.ProtoReflect.Descriptor instead.
 func (*CredentialRef) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{13}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *CredentialRef) GetSecretRef() string {
@@ -2190,7 +2259,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[14]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2202,7 +2271,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[14]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2215,7 +2284,7 @@ func (x *Credential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credential.ProtoReflect.Descriptor instead.
 func (*Credential) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{14}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Credential) GetSecretRef() string {
@@ -2261,7 +2330,7 @@ type AcknowledgeSnapshotRequest struct {
 
 func (x *AcknowledgeSnapshotRequest) Reset() {
 	*x = AcknowledgeSnapshotRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[15]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2273,7 +2342,7 @@ func (x *AcknowledgeSnapshotRequest) String() string {
 func (*AcknowledgeSnapshotRequest) ProtoMessage() {}
 
 func (x *AcknowledgeSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[15]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2286,7 +2355,7 @@ func (x *AcknowledgeSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgeSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{15}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *AcknowledgeSnapshotRequest) GetWorkerId() string {
@@ -2346,7 +2415,7 @@ type AcknowledgeSnapshotResponse struct {
 
 func (x *AcknowledgeSnapshotResponse) Reset() {
 	*x = AcknowledgeSnapshotResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[16]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2358,7 +2427,7 @@ func (x *AcknowledgeSnapshotResponse) String() string {
 func (*AcknowledgeSnapshotResponse) ProtoMessage() {}
 
 func (x *AcknowledgeSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[16]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2371,7 +2440,7 @@ func (x *AcknowledgeSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgeSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{16}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{17}
 }
 
 type ReportRuntimeRequest struct {
@@ -2390,7 +2459,7 @@ type ReportRuntimeRequest struct {
 
 func (x *ReportRuntimeRequest) Reset() {
 	*x = ReportRuntimeRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[17]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2402,7 +2471,7 @@ func (x *ReportRuntimeRequest) String() string {
 func (*ReportRuntimeRequest) ProtoMessage() {}
 
 func (x *ReportRuntimeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[17]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2415,7 +2484,7 @@ func (x *ReportRuntimeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRuntimeRequest.ProtoReflect.Descriptor instead.
 func (*ReportRuntimeRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{17}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ReportRuntimeRequest) GetWorkerId() string {
@@ -2487,7 +2556,7 @@ type RuntimeCounter struct {
 
 func (x *RuntimeCounter) Reset() {
 	*x = RuntimeCounter{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[18]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2499,7 +2568,7 @@ func (x *RuntimeCounter) String() string {
 func (*RuntimeCounter) ProtoMessage() {}
 
 func (x *RuntimeCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[18]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2512,7 +2581,7 @@ func (x *RuntimeCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RuntimeCounter.ProtoReflect.Descriptor instead.
 func (*RuntimeCounter) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{18}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RuntimeCounter) GetProxyId() string {
@@ -2565,7 +2634,7 @@ type ReportRuntimeResponse struct {
 
 func (x *ReportRuntimeResponse) Reset() {
 	*x = ReportRuntimeResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[19]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2577,7 +2646,7 @@ func (x *ReportRuntimeResponse) String() string {
 func (*ReportRuntimeResponse) ProtoMessage() {}
 
 func (x *ReportRuntimeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[19]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2590,7 +2659,7 @@ func (x *ReportRuntimeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRuntimeResponse.ProtoReflect.Descriptor instead.
 func (*ReportRuntimeResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{19}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReportRuntimeResponse) GetAcceptedSequence() uint64 {
@@ -2648,7 +2717,7 @@ type OutcomeBatch struct {
 
 func (x *OutcomeBatch) Reset() {
 	*x = OutcomeBatch{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[20]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2660,7 +2729,7 @@ func (x *OutcomeBatch) String() string {
 func (*OutcomeBatch) ProtoMessage() {}
 
 func (x *OutcomeBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[20]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2673,7 +2742,7 @@ func (x *OutcomeBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutcomeBatch.ProtoReflect.Descriptor instead.
 func (*OutcomeBatch) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{20}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *OutcomeBatch) GetWorkerId() string {
@@ -2756,7 +2825,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[21]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2768,7 +2837,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[21]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2781,7 +2850,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{21}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Outcome) GetProxyId() string {
@@ -2926,7 +2995,7 @@ type ReportOutcomesResponse struct {
 
 func (x *ReportOutcomesResponse) Reset() {
 	*x = ReportOutcomesResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[22]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2938,7 +3007,7 @@ func (x *ReportOutcomesResponse) String() string {
 func (*ReportOutcomesResponse) ProtoMessage() {}
 
 func (x *ReportOutcomesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[22]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2951,7 +3020,7 @@ func (x *ReportOutcomesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportOutcomesResponse.ProtoReflect.Descriptor instead.
 func (*ReportOutcomesResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{22}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ReportOutcomesResponse) GetAcceptedSequence() uint64 {
@@ -2974,7 +3043,7 @@ type AcknowledgeDrainRequest struct {
 
 func (x *AcknowledgeDrainRequest) Reset() {
 	*x = AcknowledgeDrainRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[23]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2986,7 +3055,7 @@ func (x *AcknowledgeDrainRequest) String() string {
 func (*AcknowledgeDrainRequest) ProtoMessage() {}
 
 func (x *AcknowledgeDrainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[23]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2999,7 +3068,7 @@ func (x *AcknowledgeDrainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeDrainRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgeDrainRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{23}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *AcknowledgeDrainRequest) GetWorkerId() string {
@@ -3045,7 +3114,7 @@ type AcknowledgeDrainResponse struct {
 
 func (x *AcknowledgeDrainResponse) Reset() {
 	*x = AcknowledgeDrainResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[24]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3057,7 +3126,7 @@ func (x *AcknowledgeDrainResponse) String() string {
 func (*AcknowledgeDrainResponse) ProtoMessage() {}
 
 func (x *AcknowledgeDrainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[24]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3070,7 +3139,7 @@ func (x *AcknowledgeDrainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeDrainResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgeDrainResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{24}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{25}
 }
 
 type RegisterCheckerRequest struct {
@@ -3089,7 +3158,7 @@ type RegisterCheckerRequest struct {
 
 func (x *RegisterCheckerRequest) Reset() {
 	*x = RegisterCheckerRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[25]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3101,7 +3170,7 @@ func (x *RegisterCheckerRequest) String() string {
 func (*RegisterCheckerRequest) ProtoMessage() {}
 
 func (x *RegisterCheckerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[25]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3114,7 +3183,7 @@ func (x *RegisterCheckerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterCheckerRequest.ProtoReflect.Descriptor instead.
 func (*RegisterCheckerRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{25}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RegisterCheckerRequest) GetCheckerId() string {
@@ -3183,7 +3252,7 @@ type ProbePlugin struct {
 
 func (x *ProbePlugin) Reset() {
 	*x = ProbePlugin{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[26]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3195,7 +3264,7 @@ func (x *ProbePlugin) String() string {
 func (*ProbePlugin) ProtoMessage() {}
 
 func (x *ProbePlugin) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[26]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3208,7 +3277,7 @@ func (x *ProbePlugin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbePlugin.ProtoReflect.Descriptor instead.
 func (*ProbePlugin) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{26}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ProbePlugin) GetName() string {
@@ -3235,7 +3304,7 @@ type RegisterCheckerResponse struct {
 
 func (x *RegisterCheckerResponse) Reset() {
 	*x = RegisterCheckerResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[27]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3247,7 +3316,7 @@ func (x *RegisterCheckerResponse) String() string {
 func (*RegisterCheckerResponse) ProtoMessage() {}
 
 func (x *RegisterCheckerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[27]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3260,7 +3329,7 @@ func (x *RegisterCheckerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterCheckerResponse.ProtoReflect.Descriptor instead.
 func (*RegisterCheckerResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{27}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RegisterCheckerResponse) GetProtocolVersion() uint32 {
@@ -3289,7 +3358,7 @@ type StreamCheckTasksRequest struct {
 
 func (x *StreamCheckTasksRequest) Reset() {
 	*x = StreamCheckTasksRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[28]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3301,7 +3370,7 @@ func (x *StreamCheckTasksRequest) String() string {
 func (*StreamCheckTasksRequest) ProtoMessage() {}
 
 func (x *StreamCheckTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[28]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3314,7 +3383,7 @@ func (x *StreamCheckTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamCheckTasksRequest.ProtoReflect.Descriptor instead.
 func (*StreamCheckTasksRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{28}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *StreamCheckTasksRequest) GetCheckerId() string {
@@ -3374,7 +3443,7 @@ type CheckTask struct {
 
 func (x *CheckTask) Reset() {
 	*x = CheckTask{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[29]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3386,7 +3455,7 @@ func (x *CheckTask) String() string {
 func (*CheckTask) ProtoMessage() {}
 
 func (x *CheckTask) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[29]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3399,7 +3468,7 @@ func (x *CheckTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckTask.ProtoReflect.Descriptor instead.
 func (*CheckTask) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{29}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CheckTask) GetTaskId() string {
@@ -3545,7 +3614,7 @@ type ReportObservationsRequest struct {
 
 func (x *ReportObservationsRequest) Reset() {
 	*x = ReportObservationsRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[30]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3557,7 +3626,7 @@ func (x *ReportObservationsRequest) String() string {
 func (*ReportObservationsRequest) ProtoMessage() {}
 
 func (x *ReportObservationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[30]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3570,7 +3639,7 @@ func (x *ReportObservationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportObservationsRequest.ProtoReflect.Descriptor instead.
 func (*ReportObservationsRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{30}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ReportObservationsRequest) GetCheckerId() string {
@@ -3610,7 +3679,7 @@ type HealthObservation struct {
 
 func (x *HealthObservation) Reset() {
 	*x = HealthObservation{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[31]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3622,7 +3691,7 @@ func (x *HealthObservation) String() string {
 func (*HealthObservation) ProtoMessage() {}
 
 func (x *HealthObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[31]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3635,7 +3704,7 @@ func (x *HealthObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthObservation.ProtoReflect.Descriptor instead.
 func (*HealthObservation) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{31}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *HealthObservation) GetTaskId() string {
@@ -3752,7 +3821,7 @@ type ReportObservationsResponse struct {
 
 func (x *ReportObservationsResponse) Reset() {
 	*x = ReportObservationsResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[32]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3764,7 +3833,7 @@ func (x *ReportObservationsResponse) String() string {
 func (*ReportObservationsResponse) ProtoMessage() {}
 
 func (x *ReportObservationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[32]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3777,7 +3846,7 @@ func (x *ReportObservationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportObservationsResponse.ProtoReflect.Descriptor instead.
 func (*ReportObservationsResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{32}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ReportObservationsResponse) GetReceipts() []*ObservationReceipt {
@@ -3798,7 +3867,7 @@ type ObservationReceipt struct {
 
 func (x *ObservationReceipt) Reset() {
 	*x = ObservationReceipt{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[33]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3810,7 +3879,7 @@ func (x *ObservationReceipt) String() string {
 func (*ObservationReceipt) ProtoMessage() {}
 
 func (x *ObservationReceipt) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[33]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3823,7 +3892,7 @@ func (x *ObservationReceipt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObservationReceipt.ProtoReflect.Descriptor instead.
 func (*ObservationReceipt) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{33}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ObservationReceipt) GetTaskId() string {
@@ -3858,7 +3927,7 @@ type PublishConfigRequest struct {
 
 func (x *PublishConfigRequest) Reset() {
 	*x = PublishConfigRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[34]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3870,7 +3939,7 @@ func (x *PublishConfigRequest) String() string {
 func (*PublishConfigRequest) ProtoMessage() {}
 
 func (x *PublishConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[34]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3883,7 +3952,7 @@ func (x *PublishConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishConfigRequest.ProtoReflect.Descriptor instead.
 func (*PublishConfigRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{34}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *PublishConfigRequest) GetYaml() string {
@@ -3917,7 +3986,7 @@ type PublishConfigResponse struct {
 
 func (x *PublishConfigResponse) Reset() {
 	*x = PublishConfigResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[35]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3929,7 +3998,7 @@ func (x *PublishConfigResponse) String() string {
 func (*PublishConfigResponse) ProtoMessage() {}
 
 func (x *PublishConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[35]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3942,7 +4011,7 @@ func (x *PublishConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishConfigResponse.ProtoReflect.Descriptor instead.
 func (*PublishConfigResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{35}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *PublishConfigResponse) GetRevision() uint64 {
@@ -3967,7 +4036,7 @@ type GetConfigRequest struct {
 
 func (x *GetConfigRequest) Reset() {
 	*x = GetConfigRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[36]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3979,7 +4048,7 @@ func (x *GetConfigRequest) String() string {
 func (*GetConfigRequest) ProtoMessage() {}
 
 func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[36]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3992,7 +4061,7 @@ func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigRequest.ProtoReflect.Descriptor instead.
 func (*GetConfigRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{36}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{37}
 }
 
 type GetConfigResponse struct {
@@ -4005,7 +4074,7 @@ type GetConfigResponse struct {
 
 func (x *GetConfigResponse) Reset() {
 	*x = GetConfigResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[37]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4017,7 +4086,7 @@ func (x *GetConfigResponse) String() string {
 func (*GetConfigResponse) ProtoMessage() {}
 
 func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[37]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4030,7 +4099,7 @@ func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigResponse.ProtoReflect.Descriptor instead.
 func (*GetConfigResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{37}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GetConfigResponse) GetRevision() uint64 {
@@ -4056,7 +4125,7 @@ type PoolRevision struct {
 
 func (x *PoolRevision) Reset() {
 	*x = PoolRevision{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[38]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4068,7 +4137,7 @@ func (x *PoolRevision) String() string {
 func (*PoolRevision) ProtoMessage() {}
 
 func (x *PoolRevision) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[38]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4081,7 +4150,7 @@ func (x *PoolRevision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolRevision.ProtoReflect.Descriptor instead.
 func (*PoolRevision) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{38}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *PoolRevision) GetRevision() uint64 {
@@ -4101,7 +4170,7 @@ type SetUpstreamEnabledRequest struct {
 
 func (x *SetUpstreamEnabledRequest) Reset() {
 	*x = SetUpstreamEnabledRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[39]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4113,7 +4182,7 @@ func (x *SetUpstreamEnabledRequest) String() string {
 func (*SetUpstreamEnabledRequest) ProtoMessage() {}
 
 func (x *SetUpstreamEnabledRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[39]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4126,7 +4195,7 @@ func (x *SetUpstreamEnabledRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetUpstreamEnabledRequest.ProtoReflect.Descriptor instead.
 func (*SetUpstreamEnabledRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{39}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SetUpstreamEnabledRequest) GetUpstream() string {
@@ -4157,7 +4226,7 @@ type SetRoutingRequest struct {
 
 func (x *SetRoutingRequest) Reset() {
 	*x = SetRoutingRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[40]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4169,7 +4238,7 @@ func (x *SetRoutingRequest) String() string {
 func (*SetRoutingRequest) ProtoMessage() {}
 
 func (x *SetRoutingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[40]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4182,7 +4251,7 @@ func (x *SetRoutingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRoutingRequest.ProtoReflect.Descriptor instead.
 func (*SetRoutingRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{40}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SetRoutingRequest) GetRouting() string {
@@ -4238,7 +4307,7 @@ type ImportProxiesRequest struct {
 
 func (x *ImportProxiesRequest) Reset() {
 	*x = ImportProxiesRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[41]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4250,7 +4319,7 @@ func (x *ImportProxiesRequest) String() string {
 func (*ImportProxiesRequest) ProtoMessage() {}
 
 func (x *ImportProxiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[41]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4263,7 +4332,7 @@ func (x *ImportProxiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportProxiesRequest.ProtoReflect.Descriptor instead.
 func (*ImportProxiesRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{41}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ImportProxiesRequest) GetUpstream() string {
@@ -4300,7 +4369,7 @@ type ImportProxiesResponse struct {
 
 func (x *ImportProxiesResponse) Reset() {
 	*x = ImportProxiesResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[42]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4312,7 +4381,7 @@ func (x *ImportProxiesResponse) String() string {
 func (*ImportProxiesResponse) ProtoMessage() {}
 
 func (x *ImportProxiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[42]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4325,7 +4394,7 @@ func (x *ImportProxiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportProxiesResponse.ProtoReflect.Descriptor instead.
 func (*ImportProxiesResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{42}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ImportProxiesResponse) GetAdded() uint32 {
@@ -4376,7 +4445,7 @@ type ListProxiesRequest struct {
 
 func (x *ListProxiesRequest) Reset() {
 	*x = ListProxiesRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[43]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4388,7 +4457,7 @@ func (x *ListProxiesRequest) String() string {
 func (*ListProxiesRequest) ProtoMessage() {}
 
 func (x *ListProxiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[43]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4401,7 +4470,7 @@ func (x *ListProxiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListProxiesRequest.ProtoReflect.Descriptor instead.
 func (*ListProxiesRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{43}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ListProxiesRequest) GetUpstream() string {
@@ -4450,7 +4519,7 @@ type ListProxiesResponse struct {
 
 func (x *ListProxiesResponse) Reset() {
 	*x = ListProxiesResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[44]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4462,7 +4531,7 @@ func (x *ListProxiesResponse) String() string {
 func (*ListProxiesResponse) ProtoMessage() {}
 
 func (x *ListProxiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[44]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4475,7 +4544,7 @@ func (x *ListProxiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListProxiesResponse.ProtoReflect.Descriptor instead.
 func (*ListProxiesResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{44}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListProxiesResponse) GetProxies() []*ProxyStatus {
@@ -4518,7 +4587,7 @@ type ProxyStatus struct {
 
 func (x *ProxyStatus) Reset() {
 	*x = ProxyStatus{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[45]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4530,7 +4599,7 @@ func (x *ProxyStatus) String() string {
 func (*ProxyStatus) ProtoMessage() {}
 
 func (x *ProxyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[45]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4543,7 +4612,7 @@ func (x *ProxyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProxyStatus.ProtoReflect.Descriptor instead.
 func (*ProxyStatus) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{45}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ProxyStatus) GetProxy() *Proxy {
@@ -4640,7 +4709,7 @@ type Avoidance struct {
 
 func (x *Avoidance) Reset() {
 	*x = Avoidance{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[46]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4652,7 +4721,7 @@ func (x *Avoidance) String() string {
 func (*Avoidance) ProtoMessage() {}
 
 func (x *Avoidance) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[46]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4665,7 +4734,7 @@ func (x *Avoidance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Avoidance.ProtoReflect.Descriptor instead.
 func (*Avoidance) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{46}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Avoidance) GetKind() Avoidance_Kind {
@@ -4734,7 +4803,7 @@ type UpdateProxyRequest struct {
 
 func (x *UpdateProxyRequest) Reset() {
 	*x = UpdateProxyRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[47]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4746,7 +4815,7 @@ func (x *UpdateProxyRequest) String() string {
 func (*UpdateProxyRequest) ProtoMessage() {}
 
 func (x *UpdateProxyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[47]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4759,7 +4828,7 @@ func (x *UpdateProxyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateProxyRequest.ProtoReflect.Descriptor instead.
 func (*UpdateProxyRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{47}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *UpdateProxyRequest) GetProxyId() string {
@@ -4784,7 +4853,7 @@ type ListWorkersRequest struct {
 
 func (x *ListWorkersRequest) Reset() {
 	*x = ListWorkersRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[48]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4796,7 +4865,7 @@ func (x *ListWorkersRequest) String() string {
 func (*ListWorkersRequest) ProtoMessage() {}
 
 func (x *ListWorkersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[48]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4809,7 +4878,7 @@ func (x *ListWorkersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkersRequest.ProtoReflect.Descriptor instead.
 func (*ListWorkersRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{48}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{49}
 }
 
 type ListWorkersResponse struct {
@@ -4821,7 +4890,7 @@ type ListWorkersResponse struct {
 
 func (x *ListWorkersResponse) Reset() {
 	*x = ListWorkersResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[49]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4833,7 +4902,7 @@ func (x *ListWorkersResponse) String() string {
 func (*ListWorkersResponse) ProtoMessage() {}
 
 func (x *ListWorkersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[49]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4846,7 +4915,7 @@ func (x *ListWorkersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkersResponse.ProtoReflect.Descriptor instead.
 func (*ListWorkersResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{49}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ListWorkersResponse) GetWorkers() []*WorkerStatus {
@@ -4874,7 +4943,7 @@ type WorkerStatus struct {
 
 func (x *WorkerStatus) Reset() {
 	*x = WorkerStatus{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[50]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4886,7 +4955,7 @@ func (x *WorkerStatus) String() string {
 func (*WorkerStatus) ProtoMessage() {}
 
 func (x *WorkerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[50]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4899,7 +4968,7 @@ func (x *WorkerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerStatus.ProtoReflect.Descriptor instead.
 func (*WorkerStatus) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{50}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *WorkerStatus) GetWorkerId() string {
@@ -4982,7 +5051,7 @@ type BeginDrainRequest struct {
 
 func (x *BeginDrainRequest) Reset() {
 	*x = BeginDrainRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[51]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4994,7 +5063,7 @@ func (x *BeginDrainRequest) String() string {
 func (*BeginDrainRequest) ProtoMessage() {}
 
 func (x *BeginDrainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[51]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5007,7 +5076,7 @@ func (x *BeginDrainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginDrainRequest.ProtoReflect.Descriptor instead.
 func (*BeginDrainRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{51}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *BeginDrainRequest) GetProxyId() string {
@@ -5038,7 +5107,7 @@ type DrainTicket struct {
 
 func (x *DrainTicket) Reset() {
 	*x = DrainTicket{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[52]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5050,7 +5119,7 @@ func (x *DrainTicket) String() string {
 func (*DrainTicket) ProtoMessage() {}
 
 func (x *DrainTicket) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[52]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5063,7 +5132,7 @@ func (x *DrainTicket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainTicket.ProtoReflect.Descriptor instead.
 func (*DrainTicket) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{52}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *DrainTicket) GetProxyId() string {
@@ -5116,7 +5185,7 @@ type ExtractRequest struct {
 
 func (x *ExtractRequest) Reset() {
 	*x = ExtractRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[53]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5128,7 +5197,7 @@ func (x *ExtractRequest) String() string {
 func (*ExtractRequest) ProtoMessage() {}
 
 func (x *ExtractRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[53]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5141,7 +5210,7 @@ func (x *ExtractRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtractRequest.ProtoReflect.Descriptor instead.
 func (*ExtractRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{53}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ExtractRequest) GetIdempotencyKey() string {
@@ -5205,7 +5274,7 @@ type ExtractResponse struct {
 
 func (x *ExtractResponse) Reset() {
 	*x = ExtractResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[54]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5217,7 +5286,7 @@ func (x *ExtractResponse) String() string {
 func (*ExtractResponse) ProtoMessage() {}
 
 func (x *ExtractResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[54]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5230,7 +5299,7 @@ func (x *ExtractResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtractResponse.ProtoReflect.Descriptor instead.
 func (*ExtractResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{54}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ExtractResponse) GetExtractionId() string {
@@ -5271,7 +5340,7 @@ type ExtractedProxy struct {
 
 func (x *ExtractedProxy) Reset() {
 	*x = ExtractedProxy{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[55]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5283,7 +5352,7 @@ func (x *ExtractedProxy) String() string {
 func (*ExtractedProxy) ProtoMessage() {}
 
 func (x *ExtractedProxy) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[55]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5296,7 +5365,7 @@ func (x *ExtractedProxy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtractedProxy.ProtoReflect.Descriptor instead.
 func (*ExtractedProxy) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{55}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ExtractedProxy) GetProxy() *Proxy {
@@ -5321,7 +5390,7 @@ type GetAvailabilityRequest struct {
 
 func (x *GetAvailabilityRequest) Reset() {
 	*x = GetAvailabilityRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[56]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5333,7 +5402,7 @@ func (x *GetAvailabilityRequest) String() string {
 func (*GetAvailabilityRequest) ProtoMessage() {}
 
 func (x *GetAvailabilityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[56]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5346,7 +5415,7 @@ func (x *GetAvailabilityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAvailabilityRequest.ProtoReflect.Descriptor instead.
 func (*GetAvailabilityRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{56}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{57}
 }
 
 type GetAvailabilityResponse struct {
@@ -5358,7 +5427,7 @@ type GetAvailabilityResponse struct {
 
 func (x *GetAvailabilityResponse) Reset() {
 	*x = GetAvailabilityResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[57]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5370,7 +5439,7 @@ func (x *GetAvailabilityResponse) String() string {
 func (*GetAvailabilityResponse) ProtoMessage() {}
 
 func (x *GetAvailabilityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[57]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5383,7 +5452,7 @@ func (x *GetAvailabilityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAvailabilityResponse.ProtoReflect.Descriptor instead.
 func (*GetAvailabilityResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{57}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *GetAvailabilityResponse) GetUpstreams() []*UpstreamAvailability {
@@ -5414,7 +5483,7 @@ type UpstreamAvailability struct {
 
 func (x *UpstreamAvailability) Reset() {
 	*x = UpstreamAvailability{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[58]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5426,7 +5495,7 @@ func (x *UpstreamAvailability) String() string {
 func (*UpstreamAvailability) ProtoMessage() {}
 
 func (x *UpstreamAvailability) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[58]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5439,7 +5508,7 @@ func (x *UpstreamAvailability) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpstreamAvailability.ProtoReflect.Descriptor instead.
 func (*UpstreamAvailability) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{58}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *UpstreamAvailability) GetUpstream() string {
@@ -5534,7 +5603,7 @@ type SourceStatus struct {
 
 func (x *SourceStatus) Reset() {
 	*x = SourceStatus{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[59]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5546,7 +5615,7 @@ func (x *SourceStatus) String() string {
 func (*SourceStatus) ProtoMessage() {}
 
 func (x *SourceStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[59]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5559,7 +5628,7 @@ func (x *SourceStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceStatus.ProtoReflect.Descriptor instead.
 func (*SourceStatus) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{59}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *SourceStatus) GetReadAt() *timestamppb.Timestamp {
@@ -5683,7 +5752,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\bchecksum\x18\f \x01(\fR\bchecksum\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\r \x01(\tR\tclusterId\x12?\n" +
-	"\foutage_grace\x18\x0e \x01(\v2\x1c.controlplane.v1.OutageGraceR\voutageGrace\"\xf1\x04\n" +
+	"\foutage_grace\x18\x0e \x01(\v2\x1c.controlplane.v1.OutageGraceR\voutageGrace\"\xa7\x05\n" +
 	"\aRouting\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x123\n" +
 	"\x05match\x18\x02 \x01(\v2\x1d.controlplane.v1.RoutingMatchR\x05match\x12:\n" +
@@ -5699,7 +5768,11 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	" \x01(\v2\x1b.controlplane.v1.StickinessR\n" +
 	"stickiness\x12!\n" +
 	"\fban_statuses\x18\v \x03(\rR\vbanStatuses\x12<\n" +
-	"\fban_duration\x18\f \x01(\v2\x19.google.protobuf.DurationR\vbanDuration\"n\n" +
+	"\fban_duration\x18\f \x01(\v2\x19.google.protobuf.DurationR\vbanDuration\x124\n" +
+	"\bper_site\x18\r \x01(\v2\x19.controlplane.v1.SiteRateR\aperSite\"Y\n" +
+	"\bSiteRate\x12\x1a\n" +
+	"\brequests\x18\x01 \x01(\rR\brequests\x121\n" +
+	"\x06period\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06period\"n\n" +
 	"\fRoutingMatch\x12\x14\n" +
 	"\x05hosts\x18\x01 \x03(\tR\x05hosts\x12\x14\n" +
 	"\x05ports\x18\x02 \x03(\rR\x05ports\x12\x18\n" +
@@ -5729,7 +5802,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x04Mode\x12\x14\n" +
 	"\x10MODE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rMODE_FAILOVER\x10\x01\x12\x0f\n" +
-	"\vMODE_STRICT\x10\x02\"\xb6\x06\n" +
+	"\vMODE_STRICT\x10\x02\"\xd9\x06\n" +
 	"\x05Proxy\x12\x19\n" +
 	"\bproxy_id\x18\x01 \x01(\tR\aproxyId\x12\x1a\n" +
 	"\bupstream\x18\x02 \x01(\tR\bupstream\x12;\n" +
@@ -5747,7 +5820,8 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x10assignment_epoch\x18\v \x01(\x04R\x0fassignmentEpoch\x12/\n" +
 	"\x06health\x18\f \x01(\x0e2\x17.controlplane.v1.HealthR\x06health\x12'\n" +
 	"\x0fdenied_routings\x18\r \x03(\tR\x0edeniedRoutings\x12:\n" +
-	"\x06labels\x18\x0e \x03(\v2\".controlplane.v1.Proxy.LabelsEntryR\x06labels\x12#\n" +
+	"\x06labels\x18\x0e \x03(\v2\".controlplane.v1.Proxy.LabelsEntryR\x06labels\x12!\n" +
+	"\fdenied_sites\x18\x0f \x03(\tR\vdeniedSites\x12#\n" +
 	"\rprotocol_hint\x18\x14 \x01(\bR\fprotocolHint\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -6209,7 +6283,7 @@ func file_controlplane_v1_controlplane_proto_rawDescGZIP() []byte {
 }
 
 var file_controlplane_v1_controlplane_proto_enumTypes = make([]protoimpl.EnumInfo, 15)
-var file_controlplane_v1_controlplane_proto_msgTypes = make([]protoimpl.MessageInfo, 66)
+var file_controlplane_v1_controlplane_proto_msgTypes = make([]protoimpl.MessageInfo, 67)
 var file_controlplane_v1_controlplane_proto_goTypes = []any{
 	(OnUnavailable)(0),                  // 0: controlplane.v1.OnUnavailable
 	(Resolve)(0),                        // 1: controlplane.v1.Resolve
@@ -6234,202 +6308,205 @@ var file_controlplane_v1_controlplane_proto_goTypes = []any{
 	(*OutageGrace)(nil),                 // 20: controlplane.v1.OutageGrace
 	(*SnapshotDelta)(nil),               // 21: controlplane.v1.SnapshotDelta
 	(*Routing)(nil),                     // 22: controlplane.v1.Routing
-	(*RoutingMatch)(nil),                // 23: controlplane.v1.RoutingMatch
-	(*UpstreamRef)(nil),                 // 24: controlplane.v1.UpstreamRef
-	(*TargetPolicy)(nil),                // 25: controlplane.v1.TargetPolicy
-	(*Stickiness)(nil),                  // 26: controlplane.v1.Stickiness
-	(*Proxy)(nil),                       // 27: controlplane.v1.Proxy
-	(*CredentialRef)(nil),               // 28: controlplane.v1.CredentialRef
-	(*Credential)(nil),                  // 29: controlplane.v1.Credential
-	(*AcknowledgeSnapshotRequest)(nil),  // 30: controlplane.v1.AcknowledgeSnapshotRequest
-	(*AcknowledgeSnapshotResponse)(nil), // 31: controlplane.v1.AcknowledgeSnapshotResponse
-	(*ReportRuntimeRequest)(nil),        // 32: controlplane.v1.ReportRuntimeRequest
-	(*RuntimeCounter)(nil),              // 33: controlplane.v1.RuntimeCounter
-	(*ReportRuntimeResponse)(nil),       // 34: controlplane.v1.ReportRuntimeResponse
-	(*OutcomeBatch)(nil),                // 35: controlplane.v1.OutcomeBatch
-	(*Outcome)(nil),                     // 36: controlplane.v1.Outcome
-	(*ReportOutcomesResponse)(nil),      // 37: controlplane.v1.ReportOutcomesResponse
-	(*AcknowledgeDrainRequest)(nil),     // 38: controlplane.v1.AcknowledgeDrainRequest
-	(*AcknowledgeDrainResponse)(nil),    // 39: controlplane.v1.AcknowledgeDrainResponse
-	(*RegisterCheckerRequest)(nil),      // 40: controlplane.v1.RegisterCheckerRequest
-	(*ProbePlugin)(nil),                 // 41: controlplane.v1.ProbePlugin
-	(*RegisterCheckerResponse)(nil),     // 42: controlplane.v1.RegisterCheckerResponse
-	(*StreamCheckTasksRequest)(nil),     // 43: controlplane.v1.StreamCheckTasksRequest
-	(*CheckTask)(nil),                   // 44: controlplane.v1.CheckTask
-	(*ReportObservationsRequest)(nil),   // 45: controlplane.v1.ReportObservationsRequest
-	(*HealthObservation)(nil),           // 46: controlplane.v1.HealthObservation
-	(*ReportObservationsResponse)(nil),  // 47: controlplane.v1.ReportObservationsResponse
-	(*ObservationReceipt)(nil),          // 48: controlplane.v1.ObservationReceipt
-	(*PublishConfigRequest)(nil),        // 49: controlplane.v1.PublishConfigRequest
-	(*PublishConfigResponse)(nil),       // 50: controlplane.v1.PublishConfigResponse
-	(*GetConfigRequest)(nil),            // 51: controlplane.v1.GetConfigRequest
-	(*GetConfigResponse)(nil),           // 52: controlplane.v1.GetConfigResponse
-	(*PoolRevision)(nil),                // 53: controlplane.v1.PoolRevision
-	(*SetUpstreamEnabledRequest)(nil),   // 54: controlplane.v1.SetUpstreamEnabledRequest
-	(*SetRoutingRequest)(nil),           // 55: controlplane.v1.SetRoutingRequest
-	(*ImportProxiesRequest)(nil),        // 56: controlplane.v1.ImportProxiesRequest
-	(*ImportProxiesResponse)(nil),       // 57: controlplane.v1.ImportProxiesResponse
-	(*ListProxiesRequest)(nil),          // 58: controlplane.v1.ListProxiesRequest
-	(*ListProxiesResponse)(nil),         // 59: controlplane.v1.ListProxiesResponse
-	(*ProxyStatus)(nil),                 // 60: controlplane.v1.ProxyStatus
-	(*Avoidance)(nil),                   // 61: controlplane.v1.Avoidance
-	(*UpdateProxyRequest)(nil),          // 62: controlplane.v1.UpdateProxyRequest
-	(*ListWorkersRequest)(nil),          // 63: controlplane.v1.ListWorkersRequest
-	(*ListWorkersResponse)(nil),         // 64: controlplane.v1.ListWorkersResponse
-	(*WorkerStatus)(nil),                // 65: controlplane.v1.WorkerStatus
-	(*BeginDrainRequest)(nil),           // 66: controlplane.v1.BeginDrainRequest
-	(*DrainTicket)(nil),                 // 67: controlplane.v1.DrainTicket
-	(*ExtractRequest)(nil),              // 68: controlplane.v1.ExtractRequest
-	(*ExtractResponse)(nil),             // 69: controlplane.v1.ExtractResponse
-	(*ExtractedProxy)(nil),              // 70: controlplane.v1.ExtractedProxy
-	(*GetAvailabilityRequest)(nil),      // 71: controlplane.v1.GetAvailabilityRequest
-	(*GetAvailabilityResponse)(nil),     // 72: controlplane.v1.GetAvailabilityResponse
-	(*UpstreamAvailability)(nil),        // 73: controlplane.v1.UpstreamAvailability
-	(*SourceStatus)(nil),                // 74: controlplane.v1.SourceStatus
-	nil,                                 // 75: controlplane.v1.Proxy.LabelsEntry
-	nil,                                 // 76: controlplane.v1.CheckTask.LabelsEntry
-	nil,                                 // 77: controlplane.v1.ExtractRequest.LabelsEntry
-	nil,                                 // 78: controlplane.v1.UpstreamAvailability.ByStateEntry
-	nil,                                 // 79: controlplane.v1.UpstreamAvailability.ExcludedEntry
-	nil,                                 // 80: controlplane.v1.UpstreamAvailability.BannedBySiteEntry
-	(*durationpb.Duration)(nil),         // 81: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),       // 82: google.protobuf.Timestamp
-	(*v1.Plan)(nil),                     // 83: dona.v1.Plan
-	(*structpb.Struct)(nil),             // 84: google.protobuf.Struct
+	(*SiteRate)(nil),                    // 23: controlplane.v1.SiteRate
+	(*RoutingMatch)(nil),                // 24: controlplane.v1.RoutingMatch
+	(*UpstreamRef)(nil),                 // 25: controlplane.v1.UpstreamRef
+	(*TargetPolicy)(nil),                // 26: controlplane.v1.TargetPolicy
+	(*Stickiness)(nil),                  // 27: controlplane.v1.Stickiness
+	(*Proxy)(nil),                       // 28: controlplane.v1.Proxy
+	(*CredentialRef)(nil),               // 29: controlplane.v1.CredentialRef
+	(*Credential)(nil),                  // 30: controlplane.v1.Credential
+	(*AcknowledgeSnapshotRequest)(nil),  // 31: controlplane.v1.AcknowledgeSnapshotRequest
+	(*AcknowledgeSnapshotResponse)(nil), // 32: controlplane.v1.AcknowledgeSnapshotResponse
+	(*ReportRuntimeRequest)(nil),        // 33: controlplane.v1.ReportRuntimeRequest
+	(*RuntimeCounter)(nil),              // 34: controlplane.v1.RuntimeCounter
+	(*ReportRuntimeResponse)(nil),       // 35: controlplane.v1.ReportRuntimeResponse
+	(*OutcomeBatch)(nil),                // 36: controlplane.v1.OutcomeBatch
+	(*Outcome)(nil),                     // 37: controlplane.v1.Outcome
+	(*ReportOutcomesResponse)(nil),      // 38: controlplane.v1.ReportOutcomesResponse
+	(*AcknowledgeDrainRequest)(nil),     // 39: controlplane.v1.AcknowledgeDrainRequest
+	(*AcknowledgeDrainResponse)(nil),    // 40: controlplane.v1.AcknowledgeDrainResponse
+	(*RegisterCheckerRequest)(nil),      // 41: controlplane.v1.RegisterCheckerRequest
+	(*ProbePlugin)(nil),                 // 42: controlplane.v1.ProbePlugin
+	(*RegisterCheckerResponse)(nil),     // 43: controlplane.v1.RegisterCheckerResponse
+	(*StreamCheckTasksRequest)(nil),     // 44: controlplane.v1.StreamCheckTasksRequest
+	(*CheckTask)(nil),                   // 45: controlplane.v1.CheckTask
+	(*ReportObservationsRequest)(nil),   // 46: controlplane.v1.ReportObservationsRequest
+	(*HealthObservation)(nil),           // 47: controlplane.v1.HealthObservation
+	(*ReportObservationsResponse)(nil),  // 48: controlplane.v1.ReportObservationsResponse
+	(*ObservationReceipt)(nil),          // 49: controlplane.v1.ObservationReceipt
+	(*PublishConfigRequest)(nil),        // 50: controlplane.v1.PublishConfigRequest
+	(*PublishConfigResponse)(nil),       // 51: controlplane.v1.PublishConfigResponse
+	(*GetConfigRequest)(nil),            // 52: controlplane.v1.GetConfigRequest
+	(*GetConfigResponse)(nil),           // 53: controlplane.v1.GetConfigResponse
+	(*PoolRevision)(nil),                // 54: controlplane.v1.PoolRevision
+	(*SetUpstreamEnabledRequest)(nil),   // 55: controlplane.v1.SetUpstreamEnabledRequest
+	(*SetRoutingRequest)(nil),           // 56: controlplane.v1.SetRoutingRequest
+	(*ImportProxiesRequest)(nil),        // 57: controlplane.v1.ImportProxiesRequest
+	(*ImportProxiesResponse)(nil),       // 58: controlplane.v1.ImportProxiesResponse
+	(*ListProxiesRequest)(nil),          // 59: controlplane.v1.ListProxiesRequest
+	(*ListProxiesResponse)(nil),         // 60: controlplane.v1.ListProxiesResponse
+	(*ProxyStatus)(nil),                 // 61: controlplane.v1.ProxyStatus
+	(*Avoidance)(nil),                   // 62: controlplane.v1.Avoidance
+	(*UpdateProxyRequest)(nil),          // 63: controlplane.v1.UpdateProxyRequest
+	(*ListWorkersRequest)(nil),          // 64: controlplane.v1.ListWorkersRequest
+	(*ListWorkersResponse)(nil),         // 65: controlplane.v1.ListWorkersResponse
+	(*WorkerStatus)(nil),                // 66: controlplane.v1.WorkerStatus
+	(*BeginDrainRequest)(nil),           // 67: controlplane.v1.BeginDrainRequest
+	(*DrainTicket)(nil),                 // 68: controlplane.v1.DrainTicket
+	(*ExtractRequest)(nil),              // 69: controlplane.v1.ExtractRequest
+	(*ExtractResponse)(nil),             // 70: controlplane.v1.ExtractResponse
+	(*ExtractedProxy)(nil),              // 71: controlplane.v1.ExtractedProxy
+	(*GetAvailabilityRequest)(nil),      // 72: controlplane.v1.GetAvailabilityRequest
+	(*GetAvailabilityResponse)(nil),     // 73: controlplane.v1.GetAvailabilityResponse
+	(*UpstreamAvailability)(nil),        // 74: controlplane.v1.UpstreamAvailability
+	(*SourceStatus)(nil),                // 75: controlplane.v1.SourceStatus
+	nil,                                 // 76: controlplane.v1.Proxy.LabelsEntry
+	nil,                                 // 77: controlplane.v1.CheckTask.LabelsEntry
+	nil,                                 // 78: controlplane.v1.ExtractRequest.LabelsEntry
+	nil,                                 // 79: controlplane.v1.UpstreamAvailability.ByStateEntry
+	nil,                                 // 80: controlplane.v1.UpstreamAvailability.ExcludedEntry
+	nil,                                 // 81: controlplane.v1.UpstreamAvailability.BannedBySiteEntry
+	(*durationpb.Duration)(nil),         // 82: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),       // 83: google.protobuf.Timestamp
+	(*v1.Plan)(nil),                     // 84: dona.v1.Plan
+	(*structpb.Struct)(nil),             // 85: google.protobuf.Struct
 }
 var file_controlplane_v1_controlplane_proto_depIdxs = []int32{
-	81,  // 0: controlplane.v1.RegisterWorkerResponse.max_stale_age:type_name -> google.protobuf.Duration
-	81,  // 1: controlplane.v1.RegisterWorkerResponse.session_ttl:type_name -> google.protobuf.Duration
-	81,  // 2: controlplane.v1.RegisterWorkerResponse.runtime_interval:type_name -> google.protobuf.Duration
-	81,  // 3: controlplane.v1.RegisterWorkerResponse.safety_margin:type_name -> google.protobuf.Duration
+	82,  // 0: controlplane.v1.RegisterWorkerResponse.max_stale_age:type_name -> google.protobuf.Duration
+	82,  // 1: controlplane.v1.RegisterWorkerResponse.session_ttl:type_name -> google.protobuf.Duration
+	82,  // 2: controlplane.v1.RegisterWorkerResponse.runtime_interval:type_name -> google.protobuf.Duration
+	82,  // 3: controlplane.v1.RegisterWorkerResponse.safety_margin:type_name -> google.protobuf.Duration
 	19,  // 4: controlplane.v1.SnapshotUpdate.full:type_name -> controlplane.v1.WorkerSnapshot
 	21,  // 5: controlplane.v1.SnapshotUpdate.delta:type_name -> controlplane.v1.SnapshotDelta
-	82,  // 6: controlplane.v1.WorkerSnapshot.generated_at:type_name -> google.protobuf.Timestamp
-	82,  // 7: controlplane.v1.WorkerSnapshot.valid_until:type_name -> google.protobuf.Timestamp
+	83,  // 6: controlplane.v1.WorkerSnapshot.generated_at:type_name -> google.protobuf.Timestamp
+	83,  // 7: controlplane.v1.WorkerSnapshot.valid_until:type_name -> google.protobuf.Timestamp
 	22,  // 8: controlplane.v1.WorkerSnapshot.routings:type_name -> controlplane.v1.Routing
-	27,  // 9: controlplane.v1.WorkerSnapshot.proxies:type_name -> controlplane.v1.Proxy
-	29,  // 10: controlplane.v1.WorkerSnapshot.credentials:type_name -> controlplane.v1.Credential
+	28,  // 9: controlplane.v1.WorkerSnapshot.proxies:type_name -> controlplane.v1.Proxy
+	30,  // 10: controlplane.v1.WorkerSnapshot.credentials:type_name -> controlplane.v1.Credential
 	20,  // 11: controlplane.v1.WorkerSnapshot.outage_grace:type_name -> controlplane.v1.OutageGrace
-	81,  // 12: controlplane.v1.OutageGrace.duration:type_name -> google.protobuf.Duration
-	82,  // 13: controlplane.v1.SnapshotDelta.generated_at:type_name -> google.protobuf.Timestamp
-	82,  // 14: controlplane.v1.SnapshotDelta.valid_until:type_name -> google.protobuf.Timestamp
+	82,  // 12: controlplane.v1.OutageGrace.duration:type_name -> google.protobuf.Duration
+	83,  // 13: controlplane.v1.SnapshotDelta.generated_at:type_name -> google.protobuf.Timestamp
+	83,  // 14: controlplane.v1.SnapshotDelta.valid_until:type_name -> google.protobuf.Timestamp
 	22,  // 15: controlplane.v1.SnapshotDelta.routings:type_name -> controlplane.v1.Routing
-	27,  // 16: controlplane.v1.SnapshotDelta.upsert_proxies:type_name -> controlplane.v1.Proxy
-	29,  // 17: controlplane.v1.SnapshotDelta.upsert_credentials:type_name -> controlplane.v1.Credential
-	28,  // 18: controlplane.v1.SnapshotDelta.removed_credentials:type_name -> controlplane.v1.CredentialRef
+	28,  // 16: controlplane.v1.SnapshotDelta.upsert_proxies:type_name -> controlplane.v1.Proxy
+	30,  // 17: controlplane.v1.SnapshotDelta.upsert_credentials:type_name -> controlplane.v1.Credential
+	29,  // 18: controlplane.v1.SnapshotDelta.removed_credentials:type_name -> controlplane.v1.CredentialRef
 	20,  // 19: controlplane.v1.SnapshotDelta.outage_grace:type_name -> controlplane.v1.OutageGrace
-	23,  // 20: controlplane.v1.Routing.match:type_name -> controlplane.v1.RoutingMatch
-	24,  // 21: controlplane.v1.Routing.upstreams:type_name -> controlplane.v1.UpstreamRef
-	83,  // 22: controlplane.v1.Routing.plan:type_name -> dona.v1.Plan
+	24,  // 20: controlplane.v1.Routing.match:type_name -> controlplane.v1.RoutingMatch
+	25,  // 21: controlplane.v1.Routing.upstreams:type_name -> controlplane.v1.UpstreamRef
+	84,  // 22: controlplane.v1.Routing.plan:type_name -> dona.v1.Plan
 	0,   // 23: controlplane.v1.Routing.on_unavailable:type_name -> controlplane.v1.OnUnavailable
-	81,  // 24: controlplane.v1.Routing.wait_timeout:type_name -> google.protobuf.Duration
-	25,  // 25: controlplane.v1.Routing.target_policy:type_name -> controlplane.v1.TargetPolicy
+	82,  // 24: controlplane.v1.Routing.wait_timeout:type_name -> google.protobuf.Duration
+	26,  // 25: controlplane.v1.Routing.target_policy:type_name -> controlplane.v1.TargetPolicy
 	1,   // 26: controlplane.v1.Routing.resolve:type_name -> controlplane.v1.Resolve
-	26,  // 27: controlplane.v1.Routing.stickiness:type_name -> controlplane.v1.Stickiness
-	81,  // 28: controlplane.v1.Routing.ban_duration:type_name -> google.protobuf.Duration
-	5,   // 29: controlplane.v1.Stickiness.mode:type_name -> controlplane.v1.Stickiness.Mode
-	81,  // 30: controlplane.v1.Stickiness.ttl:type_name -> google.protobuf.Duration
-	81,  // 31: controlplane.v1.Stickiness.idle:type_name -> google.protobuf.Duration
-	6,   // 32: controlplane.v1.Proxy.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	82,  // 33: controlplane.v1.Proxy.expires_at:type_name -> google.protobuf.Timestamp
-	82,  // 34: controlplane.v1.Proxy.usable_until:type_name -> google.protobuf.Timestamp
-	2,   // 35: controlplane.v1.Proxy.health:type_name -> controlplane.v1.Health
-	75,  // 36: controlplane.v1.Proxy.labels:type_name -> controlplane.v1.Proxy.LabelsEntry
-	82,  // 37: controlplane.v1.ReportRuntimeRequest.observed_at:type_name -> google.protobuf.Timestamp
-	33,  // 38: controlplane.v1.ReportRuntimeRequest.counters:type_name -> controlplane.v1.RuntimeCounter
-	36,  // 39: controlplane.v1.OutcomeBatch.outcomes:type_name -> controlplane.v1.Outcome
-	9,   // 40: controlplane.v1.Outcome.stage:type_name -> controlplane.v1.Outcome.Stage
-	3,   // 41: controlplane.v1.Outcome.error_class:type_name -> controlplane.v1.ErrorClass
-	8,   // 42: controlplane.v1.Outcome.verdict:type_name -> controlplane.v1.Outcome.Verdict
-	7,   // 43: controlplane.v1.Outcome.request:type_name -> controlplane.v1.Outcome.Request
-	4,   // 44: controlplane.v1.RegisterCheckerRequest.levels:type_name -> controlplane.v1.CheckLevel
-	41,  // 45: controlplane.v1.RegisterCheckerRequest.probes:type_name -> controlplane.v1.ProbePlugin
-	4,   // 46: controlplane.v1.StreamCheckTasksRequest.levels:type_name -> controlplane.v1.CheckLevel
-	4,   // 47: controlplane.v1.CheckTask.level:type_name -> controlplane.v1.CheckLevel
-	27,  // 48: controlplane.v1.CheckTask.proxy:type_name -> controlplane.v1.Proxy
-	29,  // 49: controlplane.v1.CheckTask.credential:type_name -> controlplane.v1.Credential
-	82,  // 50: controlplane.v1.CheckTask.deadline:type_name -> google.protobuf.Timestamp
-	81,  // 51: controlplane.v1.CheckTask.timeout:type_name -> google.protobuf.Duration
-	84,  // 52: controlplane.v1.CheckTask.probe_config:type_name -> google.protobuf.Struct
-	76,  // 53: controlplane.v1.CheckTask.labels:type_name -> controlplane.v1.CheckTask.LabelsEntry
-	46,  // 54: controlplane.v1.ReportObservationsRequest.observations:type_name -> controlplane.v1.HealthObservation
-	4,   // 55: controlplane.v1.HealthObservation.level:type_name -> controlplane.v1.CheckLevel
-	10,  // 56: controlplane.v1.HealthObservation.result:type_name -> controlplane.v1.HealthObservation.Result
-	3,   // 57: controlplane.v1.HealthObservation.error_class:type_name -> controlplane.v1.ErrorClass
-	82,  // 58: controlplane.v1.HealthObservation.observed_at:type_name -> google.protobuf.Timestamp
-	6,   // 59: controlplane.v1.HealthObservation.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	48,  // 60: controlplane.v1.ReportObservationsResponse.receipts:type_name -> controlplane.v1.ObservationReceipt
-	24,  // 61: controlplane.v1.SetRoutingRequest.upstreams:type_name -> controlplane.v1.UpstreamRef
-	84,  // 62: controlplane.v1.SetRoutingRequest.strategy_config:type_name -> google.protobuf.Struct
-	81,  // 63: controlplane.v1.ImportProxiesRequest.ttl:type_name -> google.protobuf.Duration
-	60,  // 64: controlplane.v1.ListProxiesResponse.proxies:type_name -> controlplane.v1.ProxyStatus
-	27,  // 65: controlplane.v1.ProxyStatus.proxy:type_name -> controlplane.v1.Proxy
-	11,  // 66: controlplane.v1.ProxyStatus.state:type_name -> controlplane.v1.ProxyStatus.State
-	82,  // 67: controlplane.v1.ProxyStatus.last_checked_at:type_name -> google.protobuf.Timestamp
-	61,  // 68: controlplane.v1.ProxyStatus.avoided:type_name -> controlplane.v1.Avoidance
-	12,  // 69: controlplane.v1.Avoidance.kind:type_name -> controlplane.v1.Avoidance.Kind
-	82,  // 70: controlplane.v1.Avoidance.until:type_name -> google.protobuf.Timestamp
-	13,  // 71: controlplane.v1.UpdateProxyRequest.action:type_name -> controlplane.v1.UpdateProxyRequest.Action
-	65,  // 72: controlplane.v1.ListWorkersResponse.workers:type_name -> controlplane.v1.WorkerStatus
-	82,  // 73: controlplane.v1.WorkerStatus.session_expires_at:type_name -> google.protobuf.Timestamp
-	14,  // 74: controlplane.v1.DrainTicket.state:type_name -> controlplane.v1.DrainTicket.State
-	6,   // 75: controlplane.v1.ExtractRequest.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	81,  // 76: controlplane.v1.ExtractRequest.min_remaining:type_name -> google.protobuf.Duration
-	77,  // 77: controlplane.v1.ExtractRequest.labels:type_name -> controlplane.v1.ExtractRequest.LabelsEntry
-	70,  // 78: controlplane.v1.ExtractResponse.proxies:type_name -> controlplane.v1.ExtractedProxy
-	27,  // 79: controlplane.v1.ExtractedProxy.proxy:type_name -> controlplane.v1.Proxy
-	29,  // 80: controlplane.v1.ExtractedProxy.credential:type_name -> controlplane.v1.Credential
-	73,  // 81: controlplane.v1.GetAvailabilityResponse.upstreams:type_name -> controlplane.v1.UpstreamAvailability
-	78,  // 82: controlplane.v1.UpstreamAvailability.by_state:type_name -> controlplane.v1.UpstreamAvailability.ByStateEntry
-	74,  // 83: controlplane.v1.UpstreamAvailability.source:type_name -> controlplane.v1.SourceStatus
-	79,  // 84: controlplane.v1.UpstreamAvailability.excluded:type_name -> controlplane.v1.UpstreamAvailability.ExcludedEntry
-	80,  // 85: controlplane.v1.UpstreamAvailability.banned_by_site:type_name -> controlplane.v1.UpstreamAvailability.BannedBySiteEntry
-	82,  // 86: controlplane.v1.SourceStatus.read_at:type_name -> google.protobuf.Timestamp
-	15,  // 87: controlplane.v1.WorkerControlPlane.RegisterWorker:input_type -> controlplane.v1.RegisterWorkerRequest
-	17,  // 88: controlplane.v1.WorkerControlPlane.WatchSnapshots:input_type -> controlplane.v1.WatchSnapshotsRequest
-	30,  // 89: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:input_type -> controlplane.v1.AcknowledgeSnapshotRequest
-	32,  // 90: controlplane.v1.WorkerControlPlane.ReportRuntime:input_type -> controlplane.v1.ReportRuntimeRequest
-	35,  // 91: controlplane.v1.WorkerControlPlane.ReportOutcomes:input_type -> controlplane.v1.OutcomeBatch
-	38,  // 92: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:input_type -> controlplane.v1.AcknowledgeDrainRequest
-	40,  // 93: controlplane.v1.CheckerControlPlane.RegisterChecker:input_type -> controlplane.v1.RegisterCheckerRequest
-	43,  // 94: controlplane.v1.CheckerControlPlane.StreamCheckTasks:input_type -> controlplane.v1.StreamCheckTasksRequest
-	45,  // 95: controlplane.v1.CheckerControlPlane.ReportObservations:input_type -> controlplane.v1.ReportObservationsRequest
-	49,  // 96: controlplane.v1.PoolAdmin.PublishConfig:input_type -> controlplane.v1.PublishConfigRequest
-	51,  // 97: controlplane.v1.PoolAdmin.GetConfig:input_type -> controlplane.v1.GetConfigRequest
-	54,  // 98: controlplane.v1.PoolAdmin.SetUpstreamEnabled:input_type -> controlplane.v1.SetUpstreamEnabledRequest
-	55,  // 99: controlplane.v1.PoolAdmin.SetRouting:input_type -> controlplane.v1.SetRoutingRequest
-	56,  // 100: controlplane.v1.PoolAdmin.ImportProxies:input_type -> controlplane.v1.ImportProxiesRequest
-	58,  // 101: controlplane.v1.PoolAdmin.ListProxies:input_type -> controlplane.v1.ListProxiesRequest
-	63,  // 102: controlplane.v1.PoolAdmin.ListWorkers:input_type -> controlplane.v1.ListWorkersRequest
-	66,  // 103: controlplane.v1.PoolAdmin.BeginDrain:input_type -> controlplane.v1.BeginDrainRequest
-	62,  // 104: controlplane.v1.PoolAdmin.UpdateProxy:input_type -> controlplane.v1.UpdateProxyRequest
-	68,  // 105: controlplane.v1.PoolAdmin.Extract:input_type -> controlplane.v1.ExtractRequest
-	71,  // 106: controlplane.v1.PoolAdmin.GetAvailability:input_type -> controlplane.v1.GetAvailabilityRequest
-	16,  // 107: controlplane.v1.WorkerControlPlane.RegisterWorker:output_type -> controlplane.v1.RegisterWorkerResponse
-	18,  // 108: controlplane.v1.WorkerControlPlane.WatchSnapshots:output_type -> controlplane.v1.SnapshotUpdate
-	31,  // 109: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:output_type -> controlplane.v1.AcknowledgeSnapshotResponse
-	34,  // 110: controlplane.v1.WorkerControlPlane.ReportRuntime:output_type -> controlplane.v1.ReportRuntimeResponse
-	37,  // 111: controlplane.v1.WorkerControlPlane.ReportOutcomes:output_type -> controlplane.v1.ReportOutcomesResponse
-	39,  // 112: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:output_type -> controlplane.v1.AcknowledgeDrainResponse
-	42,  // 113: controlplane.v1.CheckerControlPlane.RegisterChecker:output_type -> controlplane.v1.RegisterCheckerResponse
-	44,  // 114: controlplane.v1.CheckerControlPlane.StreamCheckTasks:output_type -> controlplane.v1.CheckTask
-	47,  // 115: controlplane.v1.CheckerControlPlane.ReportObservations:output_type -> controlplane.v1.ReportObservationsResponse
-	50,  // 116: controlplane.v1.PoolAdmin.PublishConfig:output_type -> controlplane.v1.PublishConfigResponse
-	52,  // 117: controlplane.v1.PoolAdmin.GetConfig:output_type -> controlplane.v1.GetConfigResponse
-	53,  // 118: controlplane.v1.PoolAdmin.SetUpstreamEnabled:output_type -> controlplane.v1.PoolRevision
-	53,  // 119: controlplane.v1.PoolAdmin.SetRouting:output_type -> controlplane.v1.PoolRevision
-	57,  // 120: controlplane.v1.PoolAdmin.ImportProxies:output_type -> controlplane.v1.ImportProxiesResponse
-	59,  // 121: controlplane.v1.PoolAdmin.ListProxies:output_type -> controlplane.v1.ListProxiesResponse
-	64,  // 122: controlplane.v1.PoolAdmin.ListWorkers:output_type -> controlplane.v1.ListWorkersResponse
-	67,  // 123: controlplane.v1.PoolAdmin.BeginDrain:output_type -> controlplane.v1.DrainTicket
-	60,  // 124: controlplane.v1.PoolAdmin.UpdateProxy:output_type -> controlplane.v1.ProxyStatus
-	69,  // 125: controlplane.v1.PoolAdmin.Extract:output_type -> controlplane.v1.ExtractResponse
-	72,  // 126: controlplane.v1.PoolAdmin.GetAvailability:output_type -> controlplane.v1.GetAvailabilityResponse
-	107, // [107:127] is the sub-list for method output_type
-	87,  // [87:107] is the sub-list for method input_type
-	87,  // [87:87] is the sub-list for extension type_name
-	87,  // [87:87] is the sub-list for extension extendee
-	0,   // [0:87] is the sub-list for field type_name
+	27,  // 27: controlplane.v1.Routing.stickiness:type_name -> controlplane.v1.Stickiness
+	82,  // 28: controlplane.v1.Routing.ban_duration:type_name -> google.protobuf.Duration
+	23,  // 29: controlplane.v1.Routing.per_site:type_name -> controlplane.v1.SiteRate
+	82,  // 30: controlplane.v1.SiteRate.period:type_name -> google.protobuf.Duration
+	5,   // 31: controlplane.v1.Stickiness.mode:type_name -> controlplane.v1.Stickiness.Mode
+	82,  // 32: controlplane.v1.Stickiness.ttl:type_name -> google.protobuf.Duration
+	82,  // 33: controlplane.v1.Stickiness.idle:type_name -> google.protobuf.Duration
+	6,   // 34: controlplane.v1.Proxy.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	83,  // 35: controlplane.v1.Proxy.expires_at:type_name -> google.protobuf.Timestamp
+	83,  // 36: controlplane.v1.Proxy.usable_until:type_name -> google.protobuf.Timestamp
+	2,   // 37: controlplane.v1.Proxy.health:type_name -> controlplane.v1.Health
+	76,  // 38: controlplane.v1.Proxy.labels:type_name -> controlplane.v1.Proxy.LabelsEntry
+	83,  // 39: controlplane.v1.ReportRuntimeRequest.observed_at:type_name -> google.protobuf.Timestamp
+	34,  // 40: controlplane.v1.ReportRuntimeRequest.counters:type_name -> controlplane.v1.RuntimeCounter
+	37,  // 41: controlplane.v1.OutcomeBatch.outcomes:type_name -> controlplane.v1.Outcome
+	9,   // 42: controlplane.v1.Outcome.stage:type_name -> controlplane.v1.Outcome.Stage
+	3,   // 43: controlplane.v1.Outcome.error_class:type_name -> controlplane.v1.ErrorClass
+	8,   // 44: controlplane.v1.Outcome.verdict:type_name -> controlplane.v1.Outcome.Verdict
+	7,   // 45: controlplane.v1.Outcome.request:type_name -> controlplane.v1.Outcome.Request
+	4,   // 46: controlplane.v1.RegisterCheckerRequest.levels:type_name -> controlplane.v1.CheckLevel
+	42,  // 47: controlplane.v1.RegisterCheckerRequest.probes:type_name -> controlplane.v1.ProbePlugin
+	4,   // 48: controlplane.v1.StreamCheckTasksRequest.levels:type_name -> controlplane.v1.CheckLevel
+	4,   // 49: controlplane.v1.CheckTask.level:type_name -> controlplane.v1.CheckLevel
+	28,  // 50: controlplane.v1.CheckTask.proxy:type_name -> controlplane.v1.Proxy
+	30,  // 51: controlplane.v1.CheckTask.credential:type_name -> controlplane.v1.Credential
+	83,  // 52: controlplane.v1.CheckTask.deadline:type_name -> google.protobuf.Timestamp
+	82,  // 53: controlplane.v1.CheckTask.timeout:type_name -> google.protobuf.Duration
+	85,  // 54: controlplane.v1.CheckTask.probe_config:type_name -> google.protobuf.Struct
+	77,  // 55: controlplane.v1.CheckTask.labels:type_name -> controlplane.v1.CheckTask.LabelsEntry
+	47,  // 56: controlplane.v1.ReportObservationsRequest.observations:type_name -> controlplane.v1.HealthObservation
+	4,   // 57: controlplane.v1.HealthObservation.level:type_name -> controlplane.v1.CheckLevel
+	10,  // 58: controlplane.v1.HealthObservation.result:type_name -> controlplane.v1.HealthObservation.Result
+	3,   // 59: controlplane.v1.HealthObservation.error_class:type_name -> controlplane.v1.ErrorClass
+	83,  // 60: controlplane.v1.HealthObservation.observed_at:type_name -> google.protobuf.Timestamp
+	6,   // 61: controlplane.v1.HealthObservation.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	49,  // 62: controlplane.v1.ReportObservationsResponse.receipts:type_name -> controlplane.v1.ObservationReceipt
+	25,  // 63: controlplane.v1.SetRoutingRequest.upstreams:type_name -> controlplane.v1.UpstreamRef
+	85,  // 64: controlplane.v1.SetRoutingRequest.strategy_config:type_name -> google.protobuf.Struct
+	82,  // 65: controlplane.v1.ImportProxiesRequest.ttl:type_name -> google.protobuf.Duration
+	61,  // 66: controlplane.v1.ListProxiesResponse.proxies:type_name -> controlplane.v1.ProxyStatus
+	28,  // 67: controlplane.v1.ProxyStatus.proxy:type_name -> controlplane.v1.Proxy
+	11,  // 68: controlplane.v1.ProxyStatus.state:type_name -> controlplane.v1.ProxyStatus.State
+	83,  // 69: controlplane.v1.ProxyStatus.last_checked_at:type_name -> google.protobuf.Timestamp
+	62,  // 70: controlplane.v1.ProxyStatus.avoided:type_name -> controlplane.v1.Avoidance
+	12,  // 71: controlplane.v1.Avoidance.kind:type_name -> controlplane.v1.Avoidance.Kind
+	83,  // 72: controlplane.v1.Avoidance.until:type_name -> google.protobuf.Timestamp
+	13,  // 73: controlplane.v1.UpdateProxyRequest.action:type_name -> controlplane.v1.UpdateProxyRequest.Action
+	66,  // 74: controlplane.v1.ListWorkersResponse.workers:type_name -> controlplane.v1.WorkerStatus
+	83,  // 75: controlplane.v1.WorkerStatus.session_expires_at:type_name -> google.protobuf.Timestamp
+	14,  // 76: controlplane.v1.DrainTicket.state:type_name -> controlplane.v1.DrainTicket.State
+	6,   // 77: controlplane.v1.ExtractRequest.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	82,  // 78: controlplane.v1.ExtractRequest.min_remaining:type_name -> google.protobuf.Duration
+	78,  // 79: controlplane.v1.ExtractRequest.labels:type_name -> controlplane.v1.ExtractRequest.LabelsEntry
+	71,  // 80: controlplane.v1.ExtractResponse.proxies:type_name -> controlplane.v1.ExtractedProxy
+	28,  // 81: controlplane.v1.ExtractedProxy.proxy:type_name -> controlplane.v1.Proxy
+	30,  // 82: controlplane.v1.ExtractedProxy.credential:type_name -> controlplane.v1.Credential
+	74,  // 83: controlplane.v1.GetAvailabilityResponse.upstreams:type_name -> controlplane.v1.UpstreamAvailability
+	79,  // 84: controlplane.v1.UpstreamAvailability.by_state:type_name -> controlplane.v1.UpstreamAvailability.ByStateEntry
+	75,  // 85: controlplane.v1.UpstreamAvailability.source:type_name -> controlplane.v1.SourceStatus
+	80,  // 86: controlplane.v1.UpstreamAvailability.excluded:type_name -> controlplane.v1.UpstreamAvailability.ExcludedEntry
+	81,  // 87: controlplane.v1.UpstreamAvailability.banned_by_site:type_name -> controlplane.v1.UpstreamAvailability.BannedBySiteEntry
+	83,  // 88: controlplane.v1.SourceStatus.read_at:type_name -> google.protobuf.Timestamp
+	15,  // 89: controlplane.v1.WorkerControlPlane.RegisterWorker:input_type -> controlplane.v1.RegisterWorkerRequest
+	17,  // 90: controlplane.v1.WorkerControlPlane.WatchSnapshots:input_type -> controlplane.v1.WatchSnapshotsRequest
+	31,  // 91: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:input_type -> controlplane.v1.AcknowledgeSnapshotRequest
+	33,  // 92: controlplane.v1.WorkerControlPlane.ReportRuntime:input_type -> controlplane.v1.ReportRuntimeRequest
+	36,  // 93: controlplane.v1.WorkerControlPlane.ReportOutcomes:input_type -> controlplane.v1.OutcomeBatch
+	39,  // 94: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:input_type -> controlplane.v1.AcknowledgeDrainRequest
+	41,  // 95: controlplane.v1.CheckerControlPlane.RegisterChecker:input_type -> controlplane.v1.RegisterCheckerRequest
+	44,  // 96: controlplane.v1.CheckerControlPlane.StreamCheckTasks:input_type -> controlplane.v1.StreamCheckTasksRequest
+	46,  // 97: controlplane.v1.CheckerControlPlane.ReportObservations:input_type -> controlplane.v1.ReportObservationsRequest
+	50,  // 98: controlplane.v1.PoolAdmin.PublishConfig:input_type -> controlplane.v1.PublishConfigRequest
+	52,  // 99: controlplane.v1.PoolAdmin.GetConfig:input_type -> controlplane.v1.GetConfigRequest
+	55,  // 100: controlplane.v1.PoolAdmin.SetUpstreamEnabled:input_type -> controlplane.v1.SetUpstreamEnabledRequest
+	56,  // 101: controlplane.v1.PoolAdmin.SetRouting:input_type -> controlplane.v1.SetRoutingRequest
+	57,  // 102: controlplane.v1.PoolAdmin.ImportProxies:input_type -> controlplane.v1.ImportProxiesRequest
+	59,  // 103: controlplane.v1.PoolAdmin.ListProxies:input_type -> controlplane.v1.ListProxiesRequest
+	64,  // 104: controlplane.v1.PoolAdmin.ListWorkers:input_type -> controlplane.v1.ListWorkersRequest
+	67,  // 105: controlplane.v1.PoolAdmin.BeginDrain:input_type -> controlplane.v1.BeginDrainRequest
+	63,  // 106: controlplane.v1.PoolAdmin.UpdateProxy:input_type -> controlplane.v1.UpdateProxyRequest
+	69,  // 107: controlplane.v1.PoolAdmin.Extract:input_type -> controlplane.v1.ExtractRequest
+	72,  // 108: controlplane.v1.PoolAdmin.GetAvailability:input_type -> controlplane.v1.GetAvailabilityRequest
+	16,  // 109: controlplane.v1.WorkerControlPlane.RegisterWorker:output_type -> controlplane.v1.RegisterWorkerResponse
+	18,  // 110: controlplane.v1.WorkerControlPlane.WatchSnapshots:output_type -> controlplane.v1.SnapshotUpdate
+	32,  // 111: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:output_type -> controlplane.v1.AcknowledgeSnapshotResponse
+	35,  // 112: controlplane.v1.WorkerControlPlane.ReportRuntime:output_type -> controlplane.v1.ReportRuntimeResponse
+	38,  // 113: controlplane.v1.WorkerControlPlane.ReportOutcomes:output_type -> controlplane.v1.ReportOutcomesResponse
+	40,  // 114: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:output_type -> controlplane.v1.AcknowledgeDrainResponse
+	43,  // 115: controlplane.v1.CheckerControlPlane.RegisterChecker:output_type -> controlplane.v1.RegisterCheckerResponse
+	45,  // 116: controlplane.v1.CheckerControlPlane.StreamCheckTasks:output_type -> controlplane.v1.CheckTask
+	48,  // 117: controlplane.v1.CheckerControlPlane.ReportObservations:output_type -> controlplane.v1.ReportObservationsResponse
+	51,  // 118: controlplane.v1.PoolAdmin.PublishConfig:output_type -> controlplane.v1.PublishConfigResponse
+	53,  // 119: controlplane.v1.PoolAdmin.GetConfig:output_type -> controlplane.v1.GetConfigResponse
+	54,  // 120: controlplane.v1.PoolAdmin.SetUpstreamEnabled:output_type -> controlplane.v1.PoolRevision
+	54,  // 121: controlplane.v1.PoolAdmin.SetRouting:output_type -> controlplane.v1.PoolRevision
+	58,  // 122: controlplane.v1.PoolAdmin.ImportProxies:output_type -> controlplane.v1.ImportProxiesResponse
+	60,  // 123: controlplane.v1.PoolAdmin.ListProxies:output_type -> controlplane.v1.ListProxiesResponse
+	65,  // 124: controlplane.v1.PoolAdmin.ListWorkers:output_type -> controlplane.v1.ListWorkersResponse
+	68,  // 125: controlplane.v1.PoolAdmin.BeginDrain:output_type -> controlplane.v1.DrainTicket
+	61,  // 126: controlplane.v1.PoolAdmin.UpdateProxy:output_type -> controlplane.v1.ProxyStatus
+	70,  // 127: controlplane.v1.PoolAdmin.Extract:output_type -> controlplane.v1.ExtractResponse
+	73,  // 128: controlplane.v1.PoolAdmin.GetAvailability:output_type -> controlplane.v1.GetAvailabilityResponse
+	109, // [109:129] is the sub-list for method output_type
+	89,  // [89:109] is the sub-list for method input_type
+	89,  // [89:89] is the sub-list for extension type_name
+	89,  // [89:89] is the sub-list for extension extendee
+	0,   // [0:89] is the sub-list for field type_name
 }
 
 func init() { file_controlplane_v1_controlplane_proto_init() }
@@ -6447,7 +6524,7 @@ func file_controlplane_v1_controlplane_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_controlplane_v1_controlplane_proto_rawDesc), len(file_controlplane_v1_controlplane_proto_rawDesc)),
 			NumEnums:      15,
-			NumMessages:   66,
+			NumMessages:   67,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

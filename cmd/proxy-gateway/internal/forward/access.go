@@ -17,6 +17,7 @@ type summary struct {
 	started     time.Time // only with an access log
 	name        string    // of the authenticated client
 	session     string
+	labels      []worker.Label // from the username
 	routingName string
 	proxyID     string // of the last attempt
 	status      int    // 0 = no response was sent
@@ -26,6 +27,7 @@ type summary struct {
 	latency    time.Duration // of the held success
 	reported   int32         // attempts
 	held       bool          // the last attempt succeeded, and is reported with the request's end
+	refused    bool          // the response is the site's refusal, or the site has paused every proxy
 	unfinished bool
 }
 

@@ -63,7 +63,7 @@ func (c *client) route(q *worker.Request) (*worker.Routing, *refusal) {
 		return nil, &refusal{status: 421, token: "destination_not_found", why: "no routing matches this client, method and target"}
 	}
 	c.routingName = routing.Name
-	return routing, nil
+	return routing, c.checkLabels(routing)
 }
 
 // rule finds the request's routing and checks the target against its policy. If the gateway
@@ -104,7 +104,7 @@ func (c *client) forbidden(to target.Target, err error) *refusal {
 
 // lead finds a way for the request, or says what the client is answered.
 func (c *client) lead() (w *way, no *refusal) {
-	c.query = worker.Request{Target: c.q.Target, Method: c.q.Method, Client: c.name, ClientIP: c.ip, Sticky: c.session, Header: c.header}
+	c.query = worker.Request{Target: c.q.Target, Method: c.q.Method, Client: c.name, ClientIP: c.ip, Sticky: c.session, Header: c.header, Labels: c.labels}
 	if !c.q.Connect {
 		c.page = maphash.String(pageSeed, c.q.Method) + maphash.Bytes(pageSeed, c.q.Path)
 	}
