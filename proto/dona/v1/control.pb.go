@@ -1684,8 +1684,10 @@ type EndpointHeartbeat struct {
 	// With mtls: the IP addresses of the callers that it has served without mTLS in the last minute, or
 	// that still have such a connection. Sorted, and at most 32.
 	PlaintextCallers []string `protobuf:"bytes,29,rep,name=plaintext_callers,json=plaintextCallers,proto3" json:"plaintext_callers,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The endpoint can run its release's tests; see ReleaseTests. Fixed by the first message.
+	HasTests      bool `protobuf:"varint,30,opt,name=has_tests,json=hasTests,proto3" json:"has_tests,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EndpointHeartbeat) Reset() {
@@ -1919,6 +1921,13 @@ func (x *EndpointHeartbeat) GetPlaintextCallers() []string {
 		return x.PlaintextCallers
 	}
 	return nil
+}
+
+func (x *EndpointHeartbeat) GetHasTests() bool {
+	if x != nil {
+		return x.HasTests
+	}
+	return false
 }
 
 // The uncaught errors that an application has printed since it was started.
@@ -6617,7 +6626,7 @@ type ControlRolloutRequest struct {
 	Action        ControlRolloutRequest_Action `protobuf:"varint,2,opt,name=action,proto3,enum=dona.v1.ControlRolloutRequest_Action" json:"action,omitempty"`
 	Reason        string                       `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	Variant       string                       `protobuf:"bytes,4,opt,name=variant,proto3" json:"variant,omitempty"`                      // LIFT_QUARANTINE, ROLLBACK_TO, and ACCEPT_DIFFERENCE, where empty = the newest rollout's canary
-	Differences   []string                     `protobuf:"bytes,5,rep,name=differences,proto3" json:"differences,omitempty"`              // ACCEPT_DIFFERENCE: SYMPTOM or SYMPTOM:ROUTE; empty = RolloutStatus.difference
+	Differences   []string                     `protobuf:"bytes,5,rep,name=differences,proto3" json:"differences,omitempty"`              // ACCEPT_DIFFERENCE: SYMPTOM, SYMPTOM:ROUTE or check:CHECK:NAME; empty = all that caused the rollback
 	RolloutId     string                       `protobuf:"bytes,6,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"` // if set, the request fails unless this is the service's newest rollout
 	Withdrawal    bool                         `protobuf:"varint,7,opt,name=withdrawal,proto3" json:"withdrawal,omitempty"`               // ABORT: another variant was requested, so this is no verdict on the canary
 	unknownFields protoimpl.UnknownFields
@@ -6854,6 +6863,7 @@ type RolloutStatus struct {
 	BreachedCheck      string                 `protobuf:"bytes,37,opt,name=breached_check,json=breachedCheck,proto3" json:"breached_check,omitempty"` // the name of the check that caused a rollback, if one did
 	TypedWarnings      []*Alert               `protobuf:"bytes,38,rep,name=typed_warnings,json=typedWarnings,proto3" json:"typed_warnings,omitempty"` // one for each of warnings, in the same order
 	TypedAlarms        []*Alert               `protobuf:"bytes,39,rep,name=typed_alarms,json=typedAlarms,proto3" json:"typed_alarms,omitempty"`       // one for alarm, and one for a promoted variant that is failing
+	Tests              *TestSummary           `protobuf:"bytes,40,opt,name=tests,proto3" json:"tests,omitempty"`                                      // set if the rollout has the check of the canary's own tests
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -7157,6 +7167,13 @@ func (x *RolloutStatus) GetTypedWarnings() []*Alert {
 func (x *RolloutStatus) GetTypedAlarms() []*Alert {
 	if x != nil {
 		return x.TypedAlarms
+	}
+	return nil
+}
+
+func (x *RolloutStatus) GetTests() *TestSummary {
+	if x != nil {
+		return x.Tests
 	}
 	return nil
 }
@@ -12068,8 +12085,8 @@ var File_dona_v1_control_proto protoreflect.FileDescriptor
 
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
-	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a google/protobuf/field_mask.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
-	"\x05Empty\"\xff\a\n" +
+	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a\x13dona/v1/tests.proto\x1a google/protobuf/field_mask.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
+	"\x05Empty\"\x9c\b\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
@@ -12103,7 +12120,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x04mtls\x18\x1a \x01(\bR\x04mtls\x12\x10\n" +
 	"\x03tcp\x18\x1b \x01(\bR\x03tcp\x12'\n" +
 	"\x0fexposed_address\x18\x1c \x01(\tR\x0eexposedAddress\x12+\n" +
-	"\x11plaintext_callers\x18\x1d \x03(\tR\x10plaintextCallers\x1a9\n" +
+	"\x11plaintext_callers\x18\x1d \x03(\tR\x10plaintextCallers\x12\x1b\n" +
+	"\thas_tests\x18\x1e \x01(\bR\bhasTests\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -12706,7 +12724,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x16KIND_SUCCESSOR_FAILING\x10\x0e\x12\x18\n" +
 	"\x14KIND_ROLLBACK_UNDONE\x10\x0f\x12\x10\n" +
 	"\fKIND_RELEASE\x10\x10\x12\x11\n" +
-	"\rKIND_CRASHING\x10\x11\"\xb4\x0f\n" +
+	"\rKIND_CRASHING\x10\x11\"\xe0\x0f\n" +
 	"\rRolloutStatus\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -12751,7 +12769,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x05cause\x18$ \x01(\x0e2\x1c.dona.v1.RolloutStatus.CauseR\x05cause\x12%\n" +
 	"\x0ebreached_check\x18% \x01(\tR\rbreachedCheck\x125\n" +
 	"\x0etyped_warnings\x18& \x03(\v2\x0e.dona.v1.AlertR\rtypedWarnings\x121\n" +
-	"\ftyped_alarms\x18' \x03(\v2\x0e.dona.v1.AlertR\vtypedAlarms\"\x84\x02\n" +
+	"\ftyped_alarms\x18' \x03(\v2\x0e.dona.v1.AlertR\vtypedAlarms\x12*\n" +
+	"\x05tests\x18( \x01(\v2\x14.dona.v1.TestSummaryR\x05tests\"\x84\x02\n" +
 	"\x05Cause\x12\x15\n" +
 	"\x11CAUSE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vCAUSE_OTHER\x10\x01\x12\x12\n" +
@@ -13539,6 +13558,7 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(*Plan)(nil),                         // 141: dona.v1.Plan
 	(*fieldmaskpb.FieldMask)(nil),        // 142: google.protobuf.FieldMask
 	(*structpb.Struct)(nil),              // 143: google.protobuf.Struct
+	(*TestSummary)(nil),                  // 144: dona.v1.TestSummary
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
 	131, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
@@ -13614,133 +13634,134 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	15,  // 70: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
 	76,  // 71: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
 	76,  // 72: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
-	17,  // 73: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
-	133, // 74: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
-	134, // 75: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
-	19,  // 76: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
-	2,   // 77: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	20,  // 78: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
-	135, // 79: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	136, // 80: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	137, // 81: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	138, // 82: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	21,  // 83: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	71,  // 84: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	21,  // 85: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	22,  // 86: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	44,  // 87: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	143, // 88: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	143, // 89: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	33,  // 90: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	77,  // 91: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	82,  // 92: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	88,  // 93: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	105, // 94: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	106, // 95: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	109, // 96: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	104, // 97: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	103, // 98: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	101, // 99: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	139, // 100: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	39,  // 101: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	97,  // 102: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	94,  // 103: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
-	95,  // 104: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
-	39,  // 105: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
-	140, // 106: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
-	96,  // 107: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
-	98,  // 108: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	99,  // 109: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	100, // 110: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	102, // 111: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	23,  // 112: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	44,  // 113: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	143, // 114: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	143, // 115: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 116: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	69,  // 117: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	106, // 118: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	84,  // 119: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	86,  // 120: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	124, // 121: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	124, // 122: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	124, // 123: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	124, // 124: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	124, // 125: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	124, // 126: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	124, // 127: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	61,  // 128: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	123, // 129: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	122, // 130: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
-	28,  // 131: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
-	124, // 132: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
-	129, // 133: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
-	4,   // 134: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	126, // 135: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	126, // 136: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	125, // 137: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	126, // 138: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	126, // 139: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	127, // 140: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	4,   // 141: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	3,   // 142: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
-	130, // 143: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
-	129, // 144: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
-	24,  // 145: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
-	18,  // 146: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
-	26,  // 147: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	32,  // 148: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	53,  // 149: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	107, // 150: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	29,  // 151: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	51,  // 152: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	71,  // 153: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	75,  // 154: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	42,  // 155: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	83,  // 156: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	85,  // 157: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	87,  // 158: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	89,  // 159: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	90,  // 160: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	91,  // 161: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	92,  // 162: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	92,  // 163: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	117, // 164: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	110, // 165: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	112, // 166: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	114, // 167: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	115, // 168: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	116, // 169: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	119, // 170: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	31,  // 171: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	33,  // 172: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	70,  // 173: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	108, // 174: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	30,  // 175: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	25,  // 176: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	25,  // 177: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	77,  // 178: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	25,  // 179: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	84,  // 180: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	86,  // 181: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	88,  // 182: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	25,  // 183: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	25,  // 184: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	25,  // 185: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	93,  // 186: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	93,  // 187: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	118, // 188: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	111, // 189: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	113, // 190: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	25,  // 191: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	25,  // 192: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	25,  // 193: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	120, // 194: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	171, // [171:195] is the sub-list for method output_type
-	147, // [147:171] is the sub-list for method input_type
-	147, // [147:147] is the sub-list for extension type_name
-	147, // [147:147] is the sub-list for extension extendee
-	0,   // [0:147] is the sub-list for field type_name
+	144, // 73: dona.v1.RolloutStatus.tests:type_name -> dona.v1.TestSummary
+	17,  // 74: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
+	133, // 75: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
+	134, // 76: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
+	19,  // 77: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
+	2,   // 78: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	20,  // 79: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
+	135, // 80: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	136, // 81: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	137, // 82: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	138, // 83: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	21,  // 84: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	71,  // 85: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	21,  // 86: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	22,  // 87: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	44,  // 88: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	143, // 89: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	143, // 90: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	33,  // 91: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	77,  // 92: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	82,  // 93: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	88,  // 94: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	105, // 95: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	106, // 96: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	109, // 97: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	104, // 98: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	103, // 99: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	101, // 100: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	139, // 101: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	39,  // 102: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	97,  // 103: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	94,  // 104: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
+	95,  // 105: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
+	39,  // 106: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
+	140, // 107: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
+	96,  // 108: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
+	98,  // 109: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	99,  // 110: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	100, // 111: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	102, // 112: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	23,  // 113: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	44,  // 114: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	143, // 115: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	143, // 116: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 117: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	69,  // 118: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	106, // 119: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	84,  // 120: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	86,  // 121: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	124, // 122: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	124, // 123: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	124, // 124: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	124, // 125: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	124, // 126: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	124, // 127: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	124, // 128: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	61,  // 129: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	123, // 130: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	122, // 131: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	28,  // 132: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
+	124, // 133: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
+	129, // 134: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
+	4,   // 135: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	126, // 136: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	126, // 137: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	125, // 138: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	126, // 139: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	126, // 140: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	127, // 141: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	4,   // 142: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	3,   // 143: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
+	130, // 144: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
+	129, // 145: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
+	24,  // 146: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
+	18,  // 147: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
+	26,  // 148: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	32,  // 149: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	53,  // 150: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	107, // 151: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	29,  // 152: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	51,  // 153: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	71,  // 154: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	75,  // 155: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	42,  // 156: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	83,  // 157: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	85,  // 158: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	87,  // 159: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	89,  // 160: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	90,  // 161: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	91,  // 162: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	92,  // 163: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	92,  // 164: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	117, // 165: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	110, // 166: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	112, // 167: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	114, // 168: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	115, // 169: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	116, // 170: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	119, // 171: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	31,  // 172: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	33,  // 173: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	70,  // 174: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	108, // 175: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	30,  // 176: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	25,  // 177: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	25,  // 178: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	77,  // 179: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	25,  // 180: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	84,  // 181: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	86,  // 182: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	88,  // 183: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	25,  // 184: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	25,  // 185: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	25,  // 186: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	93,  // 187: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	93,  // 188: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	118, // 189: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	111, // 190: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	113, // 191: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	25,  // 192: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	25,  // 193: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	25,  // 194: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	120, // 195: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	172, // [172:196] is the sub-list for method output_type
+	148, // [148:172] is the sub-list for method input_type
+	148, // [148:148] is the sub-list for extension type_name
+	148, // [148:148] is the sub-list for extension extendee
+	0,   // [0:148] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -13749,6 +13770,7 @@ func file_dona_v1_control_proto_init() {
 		return
 	}
 	file_dona_v1_plan_proto_init()
+	file_dona_v1_tests_proto_init()
 	file_dona_v1_control_proto_msgTypes[1].OneofWrappers = []any{}
 	file_dona_v1_control_proto_msgTypes[22].OneofWrappers = []any{
 		(*Condition_Attribute)(nil),

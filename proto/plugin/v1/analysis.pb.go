@@ -59,8 +59,12 @@ type EvaluateRequest struct {
 	// is the variant that serves, and stable has no traffic. step_started_at is the start of a
 	// sliding period, the windows have at most its last 60 s, and the comparison is empty.
 	AfterPromotion bool `protobuf:"varint,22,opt,name=after_promotion,json=afterPromotion,proto3" json:"after_promotion,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The results of the canary's own tests on both variants. Absent unless it has tests. The other
+	// checks of a rollout start once they are reported. The gates, the rehearsal, replays and calls after
+	// the promotion do not get them.
+	Tests         *v1.TestResults `protobuf:"bytes,23,opt,name=tests,proto3" json:"tests,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EvaluateRequest) Reset() {
@@ -245,6 +249,13 @@ func (x *EvaluateRequest) GetAfterPromotion() bool {
 		return x.AfterPromotion
 	}
 	return false
+}
+
+func (x *EvaluateRequest) GetTests() *v1.TestResults {
+	if x != nil {
+		return x.Tests
+	}
+	return nil
 }
 
 // What a check may request from the variants' addresses.
@@ -548,8 +559,8 @@ type EvaluateReply struct {
 	// The backend is unreachable or failing, so the host backs off as after an error.
 	BackendError bool `protobuf:"varint,9,opt,name=backend_error,json=backendError,proto3" json:"backend_error,omitempty"`
 	// With BREACH: the name of every failure, such as a test's title, for dona rollout accept. The
-	// host treats a breach as a pass if it has at most 16 names and all are accepted. A built-in
-	// SYMPTOM:ROUTE is only added to Rehearsal.accepted.
+	// host treats a breach as a pass if it has at most 1,000 names and all are accepted. Accepting
+	// "SUITE" also accepts "SUITE > NAME". A built-in SYMPTOM:ROUTE is only added to Rehearsal.accepted.
 	Differences   []string `protobuf:"bytes,10,rep,name=differences,proto3" json:"differences,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -885,7 +896,7 @@ var File_plugin_v1_analysis_proto protoreflect.FileDescriptor
 
 const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"\n" +
-	"\x18plugin/v1/analysis.proto\x12\tplugin.v1\x1a\x15dona/v1/control.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8b\a\n" +
+	"\x18plugin/v1/analysis.proto\x12\tplugin.v1\x1a\x15dona/v1/control.proto\x1a\x13dona/v1/tests.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb7\a\n" +
 	"\x0fEvaluateRequest\x12\x1f\n" +
 	"\vinstance_id\x18\x01 \x01(\tR\n" +
 	"instanceId\x12\x1d\n" +
@@ -914,7 +925,8 @@ const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"\adry_run\x18\x13 \x01(\bR\x06dryRun\x122\n" +
 	"\trehearsal\x18\x14 \x01(\v2\x14.plugin.v1.RehearsalR\trehearsal\x12\x12\n" +
 	"\x04site\x18\x15 \x01(\tR\x04site\x12'\n" +
-	"\x0fafter_promotion\x18\x16 \x01(\bR\x0eafterPromotion\"\xeb\x03\n" +
+	"\x0fafter_promotion\x18\x16 \x01(\bR\x0eafterPromotion\x12*\n" +
+	"\x05tests\x18\x17 \x01(\v2\x14.dona.v1.TestResultsR\x05tests\"\xeb\x03\n" +
 	"\tRehearsal\x12#\n" +
 	"\x05pages\x18\x01 \x03(\v2\r.dona.v1.PageR\x05pages\x12\x18\n" +
 	"\aexclude\x18\x02 \x03(\tR\aexclude\x12\x1a\n" +
@@ -1008,10 +1020,11 @@ var file_plugin_v1_analysis_proto_goTypes = []any{
 	(*timestamppb.Timestamp)(nil), // 11: google.protobuf.Timestamp
 	(*durationpb.Duration)(nil),   // 12: google.protobuf.Duration
 	(*v1.Comparison)(nil),         // 13: dona.v1.Comparison
-	(*v1.Page)(nil),               // 14: dona.v1.Page
-	(*v1.ExploreLogin)(nil),       // 15: dona.v1.ExploreLogin
-	(v1.Verdict)(0),               // 16: dona.v1.Verdict
-	(v1.RolloutStatus_State)(0),   // 17: dona.v1.RolloutStatus.State
+	(*v1.TestResults)(nil),        // 14: dona.v1.TestResults
+	(*v1.Page)(nil),               // 15: dona.v1.Page
+	(*v1.ExploreLogin)(nil),       // 16: dona.v1.ExploreLogin
+	(v1.Verdict)(0),               // 17: dona.v1.Verdict
+	(v1.RolloutStatus_State)(0),   // 18: dona.v1.RolloutStatus.State
 }
 var file_plugin_v1_analysis_proto_depIdxs = []int32{
 	10, // 0: plugin.v1.EvaluateRequest.query:type_name -> dona.v1.AnalysisQuery
@@ -1022,24 +1035,25 @@ var file_plugin_v1_analysis_proto_depIdxs = []int32{
 	13, // 5: plugin.v1.EvaluateRequest.comparison:type_name -> dona.v1.Comparison
 	11, // 6: plugin.v1.EvaluateRequest.replay_until:type_name -> google.protobuf.Timestamp
 	1,  // 7: plugin.v1.EvaluateRequest.rehearsal:type_name -> plugin.v1.Rehearsal
-	14, // 8: plugin.v1.Rehearsal.pages:type_name -> dona.v1.Page
-	15, // 9: plugin.v1.Rehearsal.login:type_name -> dona.v1.ExploreLogin
-	2,  // 10: plugin.v1.Rehearsal.identity:type_name -> plugin.v1.RehearsalIdentity
-	16, // 11: plugin.v1.EvaluateReply.verdict:type_name -> dona.v1.Verdict
-	12, // 12: plugin.v1.EvaluateReply.retry_after:type_name -> google.protobuf.Duration
-	6,  // 13: plugin.v1.RolloutRecords.rollouts:type_name -> plugin.v1.RolloutRecord
-	17, // 14: plugin.v1.RolloutRecord.outcome:type_name -> dona.v1.RolloutStatus.State
-	7,  // 15: plugin.v1.RolloutRecord.steps:type_name -> plugin.v1.StepRecord
-	0,  // 16: plugin.v1.StepRecord.request:type_name -> plugin.v1.EvaluateRequest
-	9,  // 17: plugin.v1.StepRecord.values:type_name -> plugin.v1.StepRecord.ValuesEntry
-	8,  // 18: plugin.v1.StepRecord.ValuesEntry.value:type_name -> plugin.v1.ValueRange
-	0,  // 19: plugin.v1.Analysis.Evaluate:input_type -> plugin.v1.EvaluateRequest
-	4,  // 20: plugin.v1.Analysis.Evaluate:output_type -> plugin.v1.EvaluateReply
-	20, // [20:21] is the sub-list for method output_type
-	19, // [19:20] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	14, // 8: plugin.v1.EvaluateRequest.tests:type_name -> dona.v1.TestResults
+	15, // 9: plugin.v1.Rehearsal.pages:type_name -> dona.v1.Page
+	16, // 10: plugin.v1.Rehearsal.login:type_name -> dona.v1.ExploreLogin
+	2,  // 11: plugin.v1.Rehearsal.identity:type_name -> plugin.v1.RehearsalIdentity
+	17, // 12: plugin.v1.EvaluateReply.verdict:type_name -> dona.v1.Verdict
+	12, // 13: plugin.v1.EvaluateReply.retry_after:type_name -> google.protobuf.Duration
+	6,  // 14: plugin.v1.RolloutRecords.rollouts:type_name -> plugin.v1.RolloutRecord
+	18, // 15: plugin.v1.RolloutRecord.outcome:type_name -> dona.v1.RolloutStatus.State
+	7,  // 16: plugin.v1.RolloutRecord.steps:type_name -> plugin.v1.StepRecord
+	0,  // 17: plugin.v1.StepRecord.request:type_name -> plugin.v1.EvaluateRequest
+	9,  // 18: plugin.v1.StepRecord.values:type_name -> plugin.v1.StepRecord.ValuesEntry
+	8,  // 19: plugin.v1.StepRecord.ValuesEntry.value:type_name -> plugin.v1.ValueRange
+	0,  // 20: plugin.v1.Analysis.Evaluate:input_type -> plugin.v1.EvaluateRequest
+	4,  // 21: plugin.v1.Analysis.Evaluate:output_type -> plugin.v1.EvaluateReply
+	21, // [21:22] is the sub-list for method output_type
+	20, // [20:21] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_plugin_v1_analysis_proto_init() }

@@ -91,9 +91,10 @@ type Rollout struct {
 	SharedFault           bool                     `protobuf:"varint,69,opt,name=shared_fault,json=sharedFault,proto3" json:"shared_fault,omitempty"`                                // compare gate: at the last tick, it waited because stable has the symptom too
 	Cause                 *RolloutCause            `protobuf:"bytes,70,opt,name=cause,proto3" json:"cause,omitempty"`
 	// Only for its summary:
-	LostContent      bool   `protobuf:"varint,71,opt,name=lost_content,json=lostContent,proto3" json:"lost_content,omitempty"`                  // the page that failed the rehearsal shows something else, whatever the name of its symptom
-	CancelledVariant string `protobuf:"bytes,72,opt,name=cancelled_variant,json=cancelledVariant,proto3" json:"cancelled_variant,omitempty"`    // a return to an earlier variant: the canary of the rollout that it has ended
-	SharedFaultEnded bool   `protobuf:"varint,73,opt,name=shared_fault_ended,json=sharedFaultEnded,proto3" json:"shared_fault_ended,omitempty"` // with shared_fault: the symptom has stopped, and it waited to see whether that lasts
+	LostContent      bool            `protobuf:"varint,71,opt,name=lost_content,json=lostContent,proto3" json:"lost_content,omitempty"`                  // the page that failed the rehearsal shows something else, whatever the name of its symptom
+	CancelledVariant string          `protobuf:"bytes,72,opt,name=cancelled_variant,json=cancelledVariant,proto3" json:"cancelled_variant,omitempty"`    // a return to an earlier variant: the canary of the rollout that it has ended
+	SharedFaultEnded bool            `protobuf:"varint,73,opt,name=shared_fault_ended,json=sharedFaultEnded,proto3" json:"shared_fault_ended,omitempty"` // with shared_fault: the symptom has stopped, and it waited to see whether that lasts
+	Tests            *v1.TestSummary `protobuf:"bytes,74,opt,name=tests,proto3" json:"tests,omitempty"`                                                  // of the canary's own tests, once they are reported
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -595,6 +596,13 @@ func (x *Rollout) GetSharedFaultEnded() bool {
 		return x.SharedFaultEnded
 	}
 	return false
+}
+
+func (x *Rollout) GetTests() *v1.TestSummary {
+	if x != nil {
+		return x.Tests
+	}
+	return nil
 }
 
 // The facts of Rollout.reason. They are valid only while the checksum matches the reason; otherwise
@@ -2089,7 +2097,7 @@ var File_state_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\xc1\x15\n" +
+	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x13dona/v1/tests.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\xed\x15\n" +
 	"\aRollout\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x122\n" +
@@ -2172,7 +2180,8 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\x05cause\x18F \x01(\v2\x16.state.v1.RolloutCauseR\x05cause\x12!\n" +
 	"\flost_content\x18G \x01(\bR\vlostContent\x12+\n" +
 	"\x11cancelled_variant\x18H \x01(\tR\x10cancelledVariant\x12,\n" +
-	"\x12shared_fault_ended\x18I \x01(\bR\x10sharedFaultEnded\"\x8c\x01\n" +
+	"\x12shared_fault_ended\x18I \x01(\bR\x10sharedFaultEnded\x12*\n" +
+	"\x05tests\x18J \x01(\v2\x14.dona.v1.TestSummaryR\x05tests\"\x8c\x01\n" +
 	"\fRolloutCause\x122\n" +
 	"\x05cause\x18\x01 \x01(\x0e2\x1c.dona.v1.RolloutStatus.CauseR\x05cause\x12%\n" +
 	"\x0ebreached_check\x18\x02 \x01(\tR\rbreachedCheck\x12!\n" +
@@ -2353,11 +2362,12 @@ var file_state_v1_rollout_proto_goTypes = []any{
 	(*v1.AnalysisResult)(nil),       // 21: dona.v1.AnalysisResult
 	(*CohortDraw)(nil),              // 22: state.v1.CohortDraw
 	(*v1.AfterPromotionStatus)(nil), // 23: dona.v1.AfterPromotionStatus
-	(v1.RolloutStatus_Cause)(0),     // 24: dona.v1.RolloutStatus.Cause
-	(*v1.OpenCalls)(nil),            // 25: dona.v1.OpenCalls
-	(v1.Verdict)(0),                 // 26: dona.v1.Verdict
-	(*v11.ValueRange)(nil),          // 27: plugin.v1.ValueRange
-	(*v1.BakeSettings)(nil),         // 28: dona.v1.BakeSettings
+	(*v1.TestSummary)(nil),          // 24: dona.v1.TestSummary
+	(v1.RolloutStatus_Cause)(0),     // 25: dona.v1.RolloutStatus.Cause
+	(*v1.OpenCalls)(nil),            // 26: dona.v1.OpenCalls
+	(v1.Verdict)(0),                 // 27: dona.v1.Verdict
+	(*v11.ValueRange)(nil),          // 28: plugin.v1.ValueRange
+	(*v1.BakeSettings)(nil),         // 29: dona.v1.BakeSettings
 }
 var file_state_v1_rollout_proto_depIdxs = []int32{
 	19, // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
@@ -2374,37 +2384,38 @@ var file_state_v1_rollout_proto_depIdxs = []int32{
 	23, // 11: state.v1.Rollout.after_promotion:type_name -> dona.v1.AfterPromotionStatus
 	21, // 12: state.v1.Rollout.after_promotion_results:type_name -> dona.v1.AnalysisResult
 	1,  // 13: state.v1.Rollout.cause:type_name -> state.v1.RolloutCause
-	24, // 14: state.v1.RolloutCause.cause:type_name -> dona.v1.RolloutStatus.Cause
-	5,  // 15: state.v1.OpenReports.reports:type_name -> state.v1.OpenReport
-	25, // 16: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
-	13, // 17: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
-	13, // 18: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
-	13, // 19: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
-	13, // 20: state.v1.StepCounts.late_stable:type_name -> state.v1.Histogram
-	13, // 21: state.v1.StepCounts.earlier_stable:type_name -> state.v1.Histogram
-	9,  // 22: state.v1.StepCounts.callers:type_name -> state.v1.CallerCounts
-	7,  // 23: state.v1.StepCounts.routes:type_name -> state.v1.RouteCounts
-	9,  // 24: state.v1.StepCounts.endpoints:type_name -> state.v1.CallerCounts
-	8,  // 25: state.v1.RouteCounts.step:type_name -> state.v1.VariantCounts
-	8,  // 26: state.v1.RouteCounts.total:type_name -> state.v1.VariantCounts
-	12, // 27: state.v1.Window.buckets:type_name -> state.v1.Bucket
-	13, // 28: state.v1.Window.earlier:type_name -> state.v1.Histogram
-	11, // 29: state.v1.Window.observations:type_name -> state.v1.Observation
-	13, // 30: state.v1.Bucket.calls:type_name -> state.v1.Histogram
-	15, // 31: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
-	26, // 32: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
-	27, // 33: state.v1.QueryResult.values:type_name -> plugin.v1.ValueRange
-	17, // 34: state.v1.BakeCalls.used:type_name -> state.v1.UsedPage
-	18, // 35: state.v1.BakeCalls.evidence:type_name -> state.v1.BakeEvidence
-	28, // 36: state.v1.BakeEvidence.settings:type_name -> dona.v1.BakeSettings
-	19, // 37: state.v1.BakeEvidence.spec:type_name -> dona.v1.StartRolloutRequest
-	17, // 38: state.v1.BakeEvidence.usual:type_name -> state.v1.UsedPage
-	17, // 39: state.v1.BakeEvidence.unused:type_name -> state.v1.UsedPage
-	40, // [40:40] is the sub-list for method output_type
-	40, // [40:40] is the sub-list for method input_type
-	40, // [40:40] is the sub-list for extension type_name
-	40, // [40:40] is the sub-list for extension extendee
-	0,  // [0:40] is the sub-list for field type_name
+	24, // 14: state.v1.Rollout.tests:type_name -> dona.v1.TestSummary
+	25, // 15: state.v1.RolloutCause.cause:type_name -> dona.v1.RolloutStatus.Cause
+	5,  // 16: state.v1.OpenReports.reports:type_name -> state.v1.OpenReport
+	26, // 17: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
+	13, // 18: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
+	13, // 19: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
+	13, // 20: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
+	13, // 21: state.v1.StepCounts.late_stable:type_name -> state.v1.Histogram
+	13, // 22: state.v1.StepCounts.earlier_stable:type_name -> state.v1.Histogram
+	9,  // 23: state.v1.StepCounts.callers:type_name -> state.v1.CallerCounts
+	7,  // 24: state.v1.StepCounts.routes:type_name -> state.v1.RouteCounts
+	9,  // 25: state.v1.StepCounts.endpoints:type_name -> state.v1.CallerCounts
+	8,  // 26: state.v1.RouteCounts.step:type_name -> state.v1.VariantCounts
+	8,  // 27: state.v1.RouteCounts.total:type_name -> state.v1.VariantCounts
+	12, // 28: state.v1.Window.buckets:type_name -> state.v1.Bucket
+	13, // 29: state.v1.Window.earlier:type_name -> state.v1.Histogram
+	11, // 30: state.v1.Window.observations:type_name -> state.v1.Observation
+	13, // 31: state.v1.Bucket.calls:type_name -> state.v1.Histogram
+	15, // 32: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
+	27, // 33: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
+	28, // 34: state.v1.QueryResult.values:type_name -> plugin.v1.ValueRange
+	17, // 35: state.v1.BakeCalls.used:type_name -> state.v1.UsedPage
+	18, // 36: state.v1.BakeCalls.evidence:type_name -> state.v1.BakeEvidence
+	29, // 37: state.v1.BakeEvidence.settings:type_name -> dona.v1.BakeSettings
+	19, // 38: state.v1.BakeEvidence.spec:type_name -> dona.v1.StartRolloutRequest
+	17, // 39: state.v1.BakeEvidence.usual:type_name -> state.v1.UsedPage
+	17, // 40: state.v1.BakeEvidence.unused:type_name -> state.v1.UsedPage
+	41, // [41:41] is the sub-list for method output_type
+	41, // [41:41] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_rollout_proto_init() }

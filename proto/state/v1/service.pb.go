@@ -672,6 +672,7 @@ type EndpointState struct {
 	Tcp            bool    `protobuf:"varint,16,opt,name=tcp,proto3" json:"tcp,omitempty"`
 	ExposedAddress string  `protobuf:"bytes,17,opt,name=exposed_address,json=exposedAddress,proto3" json:"exposed_address,omitempty"` // where the application is reachable without mTLS
 	LacksMtls      bool    `protobuf:"varint,18,opt,name=lacks_mtls,json=lacksMtls,proto3" json:"lacks_mtls,omitempty"`               // its service forbids plaintext, so the head does not count it as live
+	HasTests       bool    `protobuf:"varint,19,opt,name=has_tests,json=hasTests,proto3" json:"has_tests,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -828,6 +829,13 @@ func (x *EndpointState) GetExposedAddress() string {
 func (x *EndpointState) GetLacksMtls() bool {
 	if x != nil {
 		return x.LacksMtls
+	}
+	return false
+}
+
+func (x *EndpointState) GetHasTests() bool {
+	if x != nil {
+		return x.HasTests
 	}
 	return false
 }
@@ -3333,7 +3341,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x12\n" +
 	"\x04live\x18\x03 \x01(\rR\x04live\x12$\n" +
 	"\x0eempty_since_ms\x18\x04 \x01(\x03R\femptySinceMs\x12#\n" +
-	"\rbeside_others\x18\x05 \x01(\bR\fbesideOthers\"\x9d\x05\n" +
+	"\rbeside_others\x18\x05 \x01(\bR\fbesideOthers\"\xba\x05\n" +
 	"\rEndpointState\x12-\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12;\n" +
 	"\x06labels\x18\x02 \x03(\v2#.state.v1.EndpointState.LabelsEntryR\x06labels\x12\x1a\n" +
@@ -3358,7 +3366,8 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x03tcp\x18\x10 \x01(\bR\x03tcp\x12'\n" +
 	"\x0fexposed_address\x18\x11 \x01(\tR\x0eexposedAddress\x12\x1d\n" +
 	"\n" +
-	"lacks_mtls\x18\x12 \x01(\bR\tlacksMtls\x1a9\n" +
+	"lacks_mtls\x18\x12 \x01(\bR\tlacksMtls\x12\x1b\n" +
+	"\thas_tests\x18\x13 \x01(\bR\bhasTests\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x10\n" +

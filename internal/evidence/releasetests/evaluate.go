@@ -1,0 +1,178 @@
+package releasetests
+
+import (
+	"fmt"
+	"slices"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+const (
+	absent = donav1.TestCase_OUTCOME_UNSPECIFIED
+	passed = donav1.TestCase_OUTCOME_PASSED
+	failed = donav1.TestCase_OUTCOME_FAILED
+
+	// maxListed limits each list of a summary.
+	maxListed = 100
+)
+
+// An Evaluation is the verdict on some results. With MISSING, it has only a Detail.
+type Evaluation struct {
+	Verdict donav1.Verdict
+	// Detail is one line, such as "28 tests in 3 suites pass on v2 and not on v3; 2 fail on both". It
+	// has neither a test's name nor the message.
+	Detail string
+
+	Passed      int                // on both versions, in every run
+	Regressions []*donav1.TestCase // they pass on the old version and not on the new one, in both rounds
+	Failing     []*donav1.TestCase // they fail in every run
+	Flaky       []*donav1.TestCase // they regress in only one round
+}
+
+// Evaluate decides on results, which may be nil or invalid. A test that fails, is skipped or is
+// absent has not passed. Exit codes decide nothing. The versions' names are only for Detail.
+func Evaluate(results *donav1.TestResults, oldName, newName string) Evaluation {
+	missing := func(detail string) Evaluation {
+		return Evaluation{Verdict: donav1.Verdict_VERDICT_MISSING, Detail: detail}
+	}
+	if results == nil {
+		return missing("no endpoint of " + newName + " has reported test results")
+	}
+	if err := Validate(results); err != nil {
+		return missing("the test results are invalid: " + err.Error())
+	}
+	if reason := obstacle(results, oldName, newName); reason != "" {
+		return missing(reason)
+	}
+	if needsRun(results) {
+		return missing("the tests were not run often enough to compare the versions")
+	}
+	e := Evaluation{Verdict: donav1.Verdict_VERDICT_PASS}
+	for _, test := range results.Tests {
+		switch rounds := regressedRounds(test); {
+		case rounds == MaxRuns/2:
+			e.Verdict = donav1.Verdict_VERDICT_BREACH
+			e.Regressions = append(e.Regressions, test)
+		case rounds > 0:
+			e.Flaky = append(e.Flaky, test)
+		case always(test, passed):
+			e.Passed++
+		case always(test, failed):
+			e.Failing = append(e.Failing, test)
+		}
+	}
+	if e.Passed == 0 && len(e.Regressions) == 0 {
+		return missing("no test gave the same result twice, so nothing was compared")
+	}
+	e.Detail = e.describe(oldName, newName)
+	return e
+}
+
+// regressedRounds counts the rounds in which a test passed on the old version and not on the new one.
+func regressedRounds(test *donav1.TestCase) (rounds int) {
+	for i := 0; i+1 < len(test.Outcomes); i += 2 {
+		if test.Outcomes[i] == passed && test.Outcomes[i+1] != passed {
+			rounds++
+		}
+	}
+	return rounds
+}
+
+func always(test *donav1.TestCase, outcome donav1.TestCase_Outcome) bool {
+	return !slices.ContainsFunc(test.Outcomes, func(o donav1.TestCase_Outcome) bool { return o != outcome })
+}
+
+// needsRun reports whether a round is incomplete, or the first one has regressions to confirm.
+func needsRun(results *donav1.TestResults) bool {
+	regressed := func(test *donav1.TestCase) bool { return regressedRounds(test) > 0 }
+	runs := len(results.Runs)
+	return runs%2 == 1 || runs < MaxRuns && slices.ContainsFunc(results.Tests, regressed)
+}
+
+// obstacle returns why the runs so far allow no verdict, whatever follows, or "".
+func obstacle(results *donav1.TestResults, oldName, newName string) string {
+	for i, run := range results.Runs {
+		version, name := Version(i%2), oldName
+		if version == New {
+			name = newName
+		}
+		hasPassed := func(test *donav1.TestCase) bool { return test.Outcomes[i] == passed }
+		switch {
+		case run.GetProblem() != donav1.TestRun_PROBLEM_UNSPECIFIED:
+			return describeProblem(run, name)
+		case version == Old && !slices.ContainsFunc(results.Tests, hasPassed):
+			return fmt.Sprintf("no test passed on %s, so there is nothing to compare with", name)
+		case run.GetRequests() == 0: // it has tested something else, or nothing
+			return fmt.Sprintf("the test command sent no request to %s; it must use {url}", name)
+		}
+	}
+	return ""
+}
+
+func describeProblem(run *donav1.TestRun, version string) string {
+	switch run.Problem {
+	case donav1.TestRun_PROBLEM_NOT_STARTED:
+		return "the test command could not be started"
+	case donav1.TestRun_PROBLEM_TIMEOUT:
+		return fmt.Sprintf("the tests of %s did not finish within their time limit", version)
+	case donav1.TestRun_PROBLEM_NO_REPORT:
+		return fmt.Sprintf("the test command wrote no report for %s (exit code %d); it must write JUnit XML to {report}", version, run.ExitCode)
+	case donav1.TestRun_PROBLEM_INVALID_REPORT:
+		return fmt.Sprintf("the test report for %s is not JUnit XML", version)
+	case donav1.TestRun_PROBLEM_TOO_LARGE:
+		return fmt.Sprintf("the test report for %s is too large; the limits are %d tests and 1 MiB of names", version, MaxTests)
+	case donav1.TestRun_PROBLEM_UNREACHABLE:
+		return "the tests could not reach " + version
+	}
+	return fmt.Sprintf("the tests of %s have no results", version)
+}
+
+func (e Evaluation) describe(oldName, newName string) string {
+	text := fmt.Sprintf("%s on %s and %s", count(e.Passed, "test passes", "tests pass"), oldName, newName)
+	if n := len(e.Regressions); n > 0 {
+		subject := count(n, "test passes", "tests pass")
+		if suites := len(Suites(e.Regressions)); n > 1 && suites > 0 {
+			subject = fmt.Sprintf("%d tests in %s pass", n, count(suites, "suite", "suites"))
+		}
+		text = fmt.Sprintf("%s on %s and not on %s", subject, oldName, newName)
+	}
+	if n := len(e.Failing); n > 0 {
+		text += "; " + count(n, "fails", "fail") + " on both"
+	}
+	if n := len(e.Flaky); n > 0 {
+		text += "; " + count(n, "is", "are") + " flaky"
+	}
+	return text
+}
+
+func count(n int, one, many string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return fmt.Sprintf("%d %s", n, many)
+}
+
+// Suites returns the distinct suites of some tests, in their order.
+func Suites(tests []*donav1.TestCase) (suites []string) {
+	seen := map[string]bool{"": true}
+	for _, test := range tests {
+		if !seen[test.Suite] {
+			seen[test.Suite] = true
+			suites = append(suites, test.Suite)
+		}
+	}
+	return suites
+}
+
+// Summarize returns what people are shown of results.
+func Summarize(results *donav1.TestResults) *donav1.TestSummary {
+	e := Evaluate(results, "", "")
+	first := func(tests []*donav1.TestCase) []string { return Names(tests[:min(len(tests), maxListed)]) }
+	return &donav1.TestSummary{
+		Passed:          uint32(e.Passed),
+		RegressionCount: uint32(len(e.Regressions)), Regressions: first(e.Regressions),
+		FailingCount: uint32(len(e.Failing)), Failing: first(e.Failing),
+		FlakyCount: uint32(len(e.Flaky)), Flaky: first(e.Flaky),
+		Message: results.GetMessage(), MessageTest: results.GetMessageTest(),
+	}
+}
