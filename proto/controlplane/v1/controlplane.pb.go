@@ -417,8 +417,8 @@ type Outcome_Request int32
 
 const (
 	Outcome_REQUEST_UNSPECIFIED Outcome_Request = 0 // not the end of a request
-	Outcome_REQUEST_SERVED      Outcome_Request = 1
-	Outcome_REQUEST_FAILED      Outcome_Request = 2 // the access log has an error
+	Outcome_REQUEST_SERVED      Outcome_Request = 1 // unless rejected or refused is set
+	Outcome_REQUEST_FAILED      Outcome_Request = 2 // the pool failed to serve it
 )
 
 // Enum value maps for Outcome_Request.
@@ -2815,10 +2815,14 @@ type Outcome struct {
 	BytesUp    uint64                 `protobuf:"varint,14,opt,name=bytes_up,json=bytesUp,proto3" json:"bytes_up,omitempty"`                       // with request
 	BytesDown  uint64                 `protobuf:"varint,15,opt,name=bytes_down,json=bytesDown,proto3" json:"bytes_down,omitempty"`                 // with request
 	// Do not count this as an attempt: there was none, or another outcome reports it.
-	NoAttempt     bool   `protobuf:"varint,16,opt,name=no_attempt,json=noAttempt,proto3" json:"no_attempt,omitempty"`
-	ConnectMs     uint32 `protobuf:"varint,17,opt,name=connect_ms,json=connectMs,proto3" json:"connect_ms,omitempty"` // STAGE_TUNNEL: the time to establish it; latency_ms is its lifetime
-	SiteBan       bool   `protobuf:"varint,18,opt,name=site_ban,json=siteBan,proto3" json:"site_ban,omitempty"`       // the ban applies only to target_host, not to the whole routing
-	ClientBan     bool   `protobuf:"varint,19,opt,name=client_ban,json=clientBan,proto3" json:"client_ban,omitempty"` // the client reported the ban, which applies only to that client
+	NoAttempt bool   `protobuf:"varint,16,opt,name=no_attempt,json=noAttempt,proto3" json:"no_attempt,omitempty"`
+	ConnectMs uint32 `protobuf:"varint,17,opt,name=connect_ms,json=connectMs,proto3" json:"connect_ms,omitempty"` // STAGE_TUNNEL: the time to establish it; latency_ms is its lifetime
+	SiteBan   bool   `protobuf:"varint,18,opt,name=site_ban,json=siteBan,proto3" json:"site_ban,omitempty"`       // the ban applies only to target_host, not to the whole routing
+	ClientBan bool   `protobuf:"varint,19,opt,name=client_ban,json=clientBan,proto3" json:"client_ban,omitempty"` // the client reported the ban, which applies only to that client
+	// With REQUEST_SERVED: the request ended by the client's own mistake, or the client left.
+	Rejected bool `protobuf:"varint,20,opt,name=rejected,proto3" json:"rejected,omitempty"`
+	// The site refused the attempt, or is down. With REQUEST_SERVED, the same applies to the request.
+	Refused       bool `protobuf:"varint,21,opt,name=refused,proto3" json:"refused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2982,6 +2986,20 @@ func (x *Outcome) GetSiteBan() bool {
 func (x *Outcome) GetClientBan() bool {
 	if x != nil {
 		return x.ClientBan
+	}
+	return false
+}
+
+func (x *Outcome) GetRejected() bool {
+	if x != nil {
+		return x.Rejected
+	}
+	return false
+}
+
+func (x *Outcome) GetRefused() bool {
+	if x != nil {
+		return x.Refused
 	}
 	return false
 }
@@ -5885,7 +5903,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\boutcomes\x18\x04 \x03(\v2\x18.controlplane.v1.OutcomeR\boutcomes\x12\x19\n" +
 	"\bqueue_id\x18\x05 \x01(\x06R\aqueueId\x12\x16\n" +
 	"\x06offset\x18\x06 \x01(\x04R\x06offset\x12\x18\n" +
-	"\adropped\x18\a \x01(\x04R\adropped\"\xf4\a\n" +
+	"\adropped\x18\a \x01(\x04R\adropped\"\xaa\b\n" +
 	"\aOutcome\x12\x19\n" +
 	"\bproxy_id\x18\x01 \x01(\tR\aproxyId\x12\x18\n" +
 	"\arouting\x18\x02 \x01(\tR\arouting\x124\n" +
@@ -5914,7 +5932,9 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"connect_ms\x18\x11 \x01(\rR\tconnectMs\x12\x19\n" +
 	"\bsite_ban\x18\x12 \x01(\bR\asiteBan\x12\x1d\n" +
 	"\n" +
-	"client_ban\x18\x13 \x01(\bR\tclientBan\"J\n" +
+	"client_ban\x18\x13 \x01(\bR\tclientBan\x12\x1a\n" +
+	"\brejected\x18\x14 \x01(\bR\brejected\x12\x18\n" +
+	"\arefused\x18\x15 \x01(\bR\arefused\"J\n" +
 	"\aRequest\x12\x17\n" +
 	"\x13REQUEST_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eREQUEST_SERVED\x10\x01\x12\x12\n" +

@@ -141,9 +141,9 @@ type GetTrafficResponse struct {
 	// "(unknown)" those of proxies that the host no longer knew.
 	Upstreams []*TrafficRow `protobuf:"bytes,4,rep,name=upstreams,proto3" json:"upstreams,omitempty"`
 	// The heaviest first, by requests, failures and bytes. A last row named "(other)" has
-	// the rest, so that each list adds up to total.
+	// the rest, so that each list adds up to total. A host that stores no names has the row "(hidden)".
 	Sites        []*TrafficRow        `protobuf:"bytes,5,rep,name=sites,proto3" json:"sites,omitempty"`
-	Clients      []*TrafficRow        `protobuf:"bytes,6,rep,name=clients,proto3" json:"clients,omitempty"`                                // as sites; the login, or the IP address without one
+	Clients      []*TrafficRow        `protobuf:"bytes,6,rep,name=clients,proto3" json:"clients,omitempty"`                                // as sites; the login, or the IP address if the gateway requires none
 	Refusals     []*SiteRefusal       `protobuf:"bytes,7,rep,name=refusals,proto3" json:"refusals,omitempty"`                              // by site: most bans in effect first, then most failed attempts
 	MoreRefusals uint32               `protobuf:"varint,8,opt,name=more_refusals,json=moreRefusals,proto3" json:"more_refusals,omitempty"` // known, but beyond limit
 	Series       []*TrafficPoint      `protobuf:"bytes,9,rep,name=series,proto3" json:"series,omitempty"`                                  // oldest first, without gaps; the last is incomplete
@@ -273,22 +273,26 @@ func (x *GetTrafficResponse) GetIncompleteRequests() uint64 {
 }
 
 // A request is one line of a gateway's access log: an HTTP request or a tunnel, counted
-// when it ends. It makes one attempt for each proxy that it tries.
+// when it ends. It makes one attempt for each proxy that it tries. A request that is not
+// rejected, refused or failed was served.
 type TrafficCounts struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Requests       uint64                 `protobuf:"varint,1,opt,name=requests,proto3" json:"requests,omitempty"`                                   // for an upstream, those whose last attempt used it
-	FailedRequests uint64                 `protobuf:"varint,2,opt,name=failed_requests,json=failedRequests,proto3" json:"failed_requests,omitempty"` // the access log has an error
+	FailedRequests uint64                 `protobuf:"varint,2,opt,name=failed_requests,json=failedRequests,proto3" json:"failed_requests,omitempty"` // the pool failed to serve them
 	Attempts       uint64                 `protobuf:"varint,3,opt,name=attempts,proto3" json:"attempts,omitempty"`
-	FailedAttempts uint64                 `protobuf:"varint,4,opt,name=failed_attempts,json=failedAttempts,proto3" json:"failed_attempts,omitempty"` // includes ban statuses, but not attempts that the client canceled
+	FailedAttempts uint64                 `protobuf:"varint,4,opt,name=failed_attempts,json=failedAttempts,proto3" json:"failed_attempts,omitempty"` // without refused attempts, and those that the client canceled
 	Bans           uint64                 `protobuf:"varint,5,opt,name=bans,proto3" json:"bans,omitempty"`
 	BytesUp        uint64                 `protobuf:"varint,6,opt,name=bytes_up,json=bytesUp,proto3" json:"bytes_up,omitempty"`
 	BytesDown      uint64                 `protobuf:"varint,7,opt,name=bytes_down,json=bytesDown,proto3" json:"bytes_down,omitempty"`
 	// The sum over latency_count successful attempts of the time until the response headers
 	// arrived or the tunnel was established. Divide for the mean.
-	LatencyMs     uint64 `protobuf:"varint,8,opt,name=latency_ms,json=latencyMs,proto3" json:"latency_ms,omitempty"`
-	LatencyCount  uint64 `protobuf:"varint,9,opt,name=latency_count,json=latencyCount,proto3" json:"latency_count,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	LatencyMs        uint64 `protobuf:"varint,8,opt,name=latency_ms,json=latencyMs,proto3" json:"latency_ms,omitempty"`
+	LatencyCount     uint64 `protobuf:"varint,9,opt,name=latency_count,json=latencyCount,proto3" json:"latency_count,omitempty"`
+	RejectedRequests uint64 `protobuf:"varint,10,opt,name=rejected_requests,json=rejectedRequests,proto3" json:"rejected_requests,omitempty"` // the client made a mistake, or left
+	RefusedRequests  uint64 `protobuf:"varint,11,opt,name=refused_requests,json=refusedRequests,proto3" json:"refused_requests,omitempty"`    // the site refused them, or is down
+	RefusedAttempts  uint64 `protobuf:"varint,12,opt,name=refused_attempts,json=refusedAttempts,proto3" json:"refused_attempts,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *TrafficCounts) Reset() {
@@ -384,6 +388,27 @@ func (x *TrafficCounts) GetLatencyCount() uint64 {
 	return 0
 }
 
+func (x *TrafficCounts) GetRejectedRequests() uint64 {
+	if x != nil {
+		return x.RejectedRequests
+	}
+	return 0
+}
+
+func (x *TrafficCounts) GetRefusedRequests() uint64 {
+	if x != nil {
+		return x.RefusedRequests
+	}
+	return 0
+}
+
+func (x *TrafficCounts) GetRefusedAttempts() uint64 {
+	if x != nil {
+		return x.RefusedAttempts
+	}
+	return 0
+}
+
 type TrafficRow struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -460,7 +485,7 @@ type SiteRefusal struct {
 	ProxyId        string                 `protobuf:"bytes,2,opt,name=proxy_id,json=proxyId,proto3" json:"proxy_id,omitempty"`
 	Address        string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"` // host:port; empty if the proxy has been deleted
 	Upstream       string                 `protobuf:"bytes,4,opt,name=upstream,proto3" json:"upstream,omitempty"`
-	FailedAttempts uint64                 `protobuf:"varint,5,opt,name=failed_attempts,json=failedAttempts,proto3" json:"failed_attempts,omitempty"` // includes every response with status 403 or 429
+	FailedAttempts uint64                 `protobuf:"varint,5,opt,name=failed_attempts,json=failedAttempts,proto3" json:"failed_attempts,omitempty"` // includes refused attempts
 	Bans           uint64                 `protobuf:"varint,6,opt,name=bans,proto3" json:"bans,omitempty"`
 	Reason         string                 `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`            // of the latest, such as "status 403" or "timeout"
 	Ban            *Avoidance             `protobuf:"bytes,8,opt,name=ban,proto3" json:"ban,omitempty"`                  // absent unless a ban is in effect
@@ -657,7 +682,7 @@ const file_controlplane_v1_traffic_proto_rawDesc = "" +
 	"\x04step\x18\n" +
 	" \x01(\v2\x19.google.protobuf.DurationR\x04step\x12)\n" +
 	"\x10dropped_outcomes\x18\v \x01(\x04R\x0fdroppedOutcomes\x12/\n" +
-	"\x13incomplete_requests\x18\f \x01(\x04R\x12incompleteRequests\"\xab\x02\n" +
+	"\x13incomplete_requests\x18\f \x01(\x04R\x12incompleteRequests\"\xae\x03\n" +
 	"\rTrafficCounts\x12\x1a\n" +
 	"\brequests\x18\x01 \x01(\x04R\brequests\x12'\n" +
 	"\x0ffailed_requests\x18\x02 \x01(\x04R\x0efailedRequests\x12\x1a\n" +
@@ -669,7 +694,11 @@ const file_controlplane_v1_traffic_proto_rawDesc = "" +
 	"bytes_down\x18\a \x01(\x04R\tbytesDown\x12\x1d\n" +
 	"\n" +
 	"latency_ms\x18\b \x01(\x04R\tlatencyMs\x12#\n" +
-	"\rlatency_count\x18\t \x01(\x04R\flatencyCount\"\xa1\x01\n" +
+	"\rlatency_count\x18\t \x01(\x04R\flatencyCount\x12+\n" +
+	"\x11rejected_requests\x18\n" +
+	" \x01(\x04R\x10rejectedRequests\x12)\n" +
+	"\x10refused_requests\x18\v \x01(\x04R\x0frefusedRequests\x12)\n" +
+	"\x10refused_attempts\x18\f \x01(\x04R\x0frefusedAttempts\"\xa1\x01\n" +
 	"\n" +
 	"TrafficRow\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x126\n" +

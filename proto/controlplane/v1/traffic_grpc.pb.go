@@ -33,7 +33,7 @@ type PoolTrafficClient interface {
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: the window is unknown; limit exceeds 1,000; site exceeds 253
-	//   bytes or has control characters.
+	//   bytes or has control characters; site is set, and the host stores no names.
 	//
 	// Durability: read-only.
 	//
@@ -70,7 +70,7 @@ type PoolTrafficServer interface {
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: the window is unknown; limit exceeds 1,000; site exceeds 253
-	//   bytes or has control characters.
+	//   bytes or has control characters; site is set, and the host stores no names.
 	//
 	// Durability: read-only.
 	//
