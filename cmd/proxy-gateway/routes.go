@@ -45,6 +45,16 @@ func (r routes) Current(id string, version uint32) bool {
 	return p != nil && p.CredentialVersion == version
 }
 
+var _ forward.LabelKeys = routes{}
+
+// LabelKeys implements forward.LabelKeys.
+func (r routes) LabelKeys() []string {
+	if v := r.worker.View(); v != nil {
+		return v.LabelKeys()
+	}
+	return nil
+}
+
 // address returns a proxy's host:port, or "" if it has left the snapshot.
 func (r routes) address(id string) string {
 	if p := r.worker.View().Proxy(id); p != nil {

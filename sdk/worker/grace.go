@@ -17,8 +17,8 @@ func (w *Worker) Route(q *Request) (r *Routing, ok bool) {
 	case now < v.until:
 		return v.Route(q), true
 	case now < v.graceUntil:
-		if r := v.Route(q); r != nil && r.inGrace != nil {
-			return r.inGrace, true
+		if r := v.match(q); r != nil && r.inGrace != nil {
+			return r.inGrace.with(q.Labels), true
 		}
 	}
 	return nil, false
@@ -58,7 +58,7 @@ func (v *View) compileGrace() error {
 			continue
 		}
 		reduced := *r
-		reduced.healthy, reduced.suspect = healthy, suspect
+		reduced.healthy, reduced.suspect, reduced.sharedOnly = healthy, suspect, true
 		// Withholding exclusive proxies must not expose the gateway's own address.
 		if r.OnUnavailable == controlplanev1.OnUnavailable_ON_UNAVAILABLE_DIRECT {
 			reduced.OnUnavailable = controlplanev1.OnUnavailable_ON_UNAVAILABLE_FAIL

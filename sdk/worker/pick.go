@@ -182,15 +182,18 @@ func (w *Worker) current(r *Routing) (*View, *Routing, int64, error) {
 		return nil, nil, 0, ErrNoView
 	}
 	if now >= v.until {
-		if r = v.byName[r.Name]; r == nil || r.inGrace == nil || now >= v.graceUntil {
+		whole := v.byName[r.Name]
+		if whole == nil || whole.inGrace == nil || now >= v.graceUntil {
 			return nil, nil, 0, ErrNoView
 		}
-		return v, r.inGrace, now, nil
+		return v, whole.inGrace.narrow(r.selector), now, nil
 	}
 	if r.view != v {
-		if r = v.byName[r.Name]; r == nil {
+		whole := v.byName[r.Name]
+		if whole == nil {
 			return nil, nil, 0, ErrNoProxy
 		}
+		r = whole.narrow(r.selector)
 	}
 	return v, r, now, nil
 }

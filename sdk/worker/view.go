@@ -36,6 +36,8 @@ type View struct {
 	byName     map[string]*Routing
 	proxies    map[string]*Proxy
 	skipped    []error
+	labels     labelIndex
+	parts      parts
 }
 
 // Version returns the snapshot's version.
@@ -78,6 +80,9 @@ type Routing struct {
 	AllDenied bool     // it has proxies in the snapshot, and its TARGET checks exclude them all
 	IPv4Only  []string // sorted IDs of its SOCKS4 proxies; skip them for IPv6 targets
 
+	// UnknownLabels is set if the worker has had proxies for the routing, but none with the request's labels.
+	UnknownLabels bool
+
 	Name          string
 	OnUnavailable controlplanev1.OnUnavailable
 	WaitTimeout   time.Duration
@@ -99,10 +104,19 @@ type Routing struct {
 	methods []string
 	hash    *donav1.HashPolicy // what a key is made of; nil = the plan has no keys
 
-	healthy, suspect tier // SUSPECT proxies are used only when no other can be
+	upstreams []*controlplanev1.UpstreamRef
+	plan      *donav1.Plan
+	tiers
 
-	inGrace *Routing // replaces it during the outage grace period; nil = requests are rejected
-	whole   *Routing // of which labels have selected this part; nil = it is whole
+	inGrace    *Routing // replaces it during the outage grace period; nil = requests are rejected
+	sharedOnly bool     // it is such a replacement
+	whole      *Routing // of which labels have selected this part; nil = it is whole
+	selector   selector // those labels
+}
+
+// tiers holds the proxies that a routing can pick.
+type tiers struct {
+	healthy, suspect tier // SUSPECT proxies are used only when no other can be
 }
 
 // tier is what a pick may choose from.
@@ -125,6 +139,9 @@ func (r *Routing) ProxyIDs() []string {
 	return ids
 }
 
+// Empty reports whether the routing has no proxy to pick.
+func (r *Routing) Empty() bool { return len(r.healthy.proxies)+len(r.suspect.proxies) == 0 }
+
 // Request holds the inputs of routing rules and consistent hashing.
 type Request struct {
 	Target   target.Target
@@ -136,8 +153,11 @@ type Request struct {
 	Labels   []Label                  // that the proxy must have
 }
 
-// Route returns the first routing that matches, nil when none does.
-func (v *View) Route(q *Request) *Routing {
+// Route returns the first routing that matches, nil when none does. If the request has labels,
+// the routing picks only proxies that have them all, in later Views too, and never connects directly.
+func (v *View) Route(q *Request) *Routing { return v.match(q).with(q.Labels) }
+
+func (v *View) match(q *Request) *Routing {
 	for _, r := range v.routings {
 		if r.matches(q) {
 			return r
@@ -215,6 +235,9 @@ func (w *Worker) compile(c *content, received int64) (*View, error) {
 		r.view = v
 		v.routings, v.byName[r.Name] = append(v.routings, r), r
 	}
+	if old := w.view.Load(); old != nil {
+		v.labels.former, v.parts.previous = old.formerLabels(c), old.parts.rotations()
+	}
 	return v, v.compileGrace()
 }
 
@@ -264,7 +287,7 @@ func (w *Worker) routing(m *controlplanev1.Routing, proxies []*Proxy) (*Routing,
 	r := &Routing{
 		Name: m.GetName(), OnUnavailable: m.GetOnUnavailable(), WaitTimeout: m.GetWaitTimeout().AsDuration(), Resolve: m.GetResolve(), Stickiness: m.GetStickiness(),
 		BanStatuses: m.GetBanStatuses(), BanDuration: max(m.GetBanDuration().AsDuration(), 0),
-		SiteRequests: int(m.GetPerSite().GetRequests()), SitePeriod: m.GetPerSite().GetPeriod().AsDuration(), DeniedAt: map[string][]string{},
+		SiteRequests: int(m.GetPerSite().GetRequests()), SitePeriod: m.GetPerSite().GetPeriod().AsDuration(),
 		ports: slices.Sorted(slices.Values(m.GetMatch().GetPorts())), clients: m.GetMatch().GetClients(), methods: m.GetMatch().GetMethods(),
 	}
 	switch {
@@ -297,10 +320,24 @@ func (w *Worker) routing(m *controlplanev1.Routing, proxies []*Proxy) (*Routing,
 	if p.GetAlgorithm() == donav1.Algorithm_ALGORITHM_CONSISTENT_HASH {
 		r.hash = p.GetHash()
 	}
+	r.upstreams, r.plan = m.GetUpstreams(), p
+	old := &Routing{}
+	if v := w.view.Load(); v != nil && v.byName[r.Name] != nil {
+		old = v.byName[r.Name]
+	}
+	return r, r.fill(proxies, &old.tiers)
+}
+
+func (r *Routing) usesUpstream(name string) bool {
+	return slices.ContainsFunc(r.upstreams, func(u *controlplanev1.UpstreamRef) bool { return u.GetName() == name })
+}
+
+// fill sets everything in the routing that depends on the proxies, which are sorted by ID.
+func (r *Routing) fill(proxies []*Proxy, old *tiers) error {
+	r.tiers, r.IPv4Only, r.DeniedAt = tiers{}, nil, map[string][]string{}
 	denied, others := 0, 0
 	for _, proxy := range proxies {
-		if !slices.ContainsFunc(m.GetUpstreams(), func(u *controlplanev1.UpstreamRef) bool { return u.GetName() == proxy.Upstream }) ||
-			!hasShare(p, proxy) {
+		if !r.usesUpstream(proxy.Upstream) || !hasShare(r.plan, proxy) {
 			continue
 		}
 		if slices.Contains(proxy.denied, r.Name) {
@@ -322,11 +359,7 @@ func (w *Worker) routing(m *controlplanev1.Routing, proxies []*Proxy) (*Routing,
 		}
 	}
 	r.AllDenied = denied > 0 && others == 0
-	old := &Routing{}
-	if v := w.view.Load(); v != nil && v.byName[r.Name] != nil {
-		old = v.byName[r.Name]
-	}
-	return r, errors.Join(r.healthy.build(p, &old.healthy), r.suspect.build(p, &old.suspect))
+	return errors.Join(r.healthy.build(r.plan, &old.healthy), r.suspect.build(r.plan, &old.suspect))
 }
 
 // byWeight is the plan of a routing that has none: in turn, by the weights of its

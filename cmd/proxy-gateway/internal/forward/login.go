@@ -7,13 +7,14 @@ import (
 )
 
 const (
-	sessionSeparator = "-session-"
-	maxSessionID     = 128
+	maxClientName = 128
+	maxSessionID  = 128
+	maxUsername   = 1024 // if it has labels
 )
 
 // login authenticates an HTTP request. It returns the reason for rejecting it, if any.
 func (c *client) login() (why string) {
-	if c.s.Clients == nil && !c.s.Sessions {
+	if c.s.Clients == nil && c.q.Login == nil {
 		return ""
 	}
 	user, password, why := parseBasic(c.q.Login)
@@ -39,27 +40,34 @@ func parseBasic(header []byte) (user, password, why string) {
 	return user, password, ""
 }
 
-// authenticate sets the client's name and session from a username of the form NAME or
-// NAME-session-ID. It returns the reason for rejecting the login, if any.
+// authenticate sets the client's name, session and labels from a username of the form NAME,
+// followed by any of -session-ID and -KEY-VALUE. It returns the reason for rejecting the login, if any.
 func (c *client) authenticate(user, password string) (why string) {
 	clients := c.s.Clients
 	if clients != nil && clients.Check(user, password) {
 		c.name = user
 		return ""
 	}
-	name, session, named := strings.Cut(user, sessionSeparator)
-	switch {
-	case clients != nil && (!named || !clients.Check(name, password)):
+	syntax := c.s.usernameSyntax()
+	var name, rest string
+	if clients == nil {
+		_, rest = syntax.cut(user, "")
+	} else if name, rest = syntax.cutClient(clients, user, password); name == "" {
 		return "invalid client name or password"
-	case clients != nil && !c.s.Sessions:
-		return "session IDs in usernames are disabled by gateway.sessions"
-	case !named || !c.s.Sessions:
-		return ""
-	case session == "" || len(session) > maxSessionID:
-		return "the session ID must be 1 to 128 bytes"
 	}
-	if c.session = strings.Clone(session); clients != nil { // a binding must not retain the header
-		c.name = strings.Clone(name)
+	o := syntax.parse(rest)
+	sticky := o.hasSession && c.s.Sessions
+	switch {
+	case o.hasSession && !c.s.Sessions && clients != nil:
+		return "session IDs in usernames are disabled by gateway.sessions"
+	case sticky && (o.session == "" || len(o.session) > maxSessionID):
+		return "the session ID must be 1 to 128 bytes"
+	case len(o.labels) > 0 && len(user) > maxUsername:
+		return "a username with labels must be at most 1024 bytes"
+	}
+	c.name, c.labels = strings.Clone(name), o.labels // a binding must not retain the header
+	if sticky {
+		c.session = strings.Clone(o.session) + c.labelSuffix() // one ID can have an exit in each country
 	}
 	return ""
 }

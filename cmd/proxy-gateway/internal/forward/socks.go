@@ -114,7 +114,7 @@ func (c *client) socksLogin(in *socksReader) *refusal {
 	anonymous := c.s.Clients == nil && bytes.IndexByte(methods, methodNone) >= 0
 	password := bytes.IndexByte(methods, methodPassword) >= 0
 	switch {
-	case anonymous && !(password && c.s.Sessions):
+	case anonymous && !password: // a username may have a session or labels
 		send(socksVersion, methodNone)
 		return nil
 	case !password:
