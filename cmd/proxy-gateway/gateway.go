@@ -105,7 +105,7 @@ func newGateway(s *settings.Settings, log *slog.Logger) (_ *gateway, err error) 
 	}
 	config := worker.Config{
 		Target: s.ControlPlane, ClusterID: s.ClusterID, WorkerID: s.WorkerID, InstanceID: s.InstanceID, Zone: s.Zone, Build: startup.Version(),
-		MaxConnections: uint32(s.Limits.Connections), Own: own, Log: log, AcceptSOCKS4: true,
+		MaxConnections: uint32(s.Limits.Connections), Own: own, Log: log, AcceptSOCKS4: true, AcceptSites: true,
 		OnView:  g.viewChanged,
 		OnState: g.stateChanged,
 

@@ -88,6 +88,8 @@ type census struct {
 	holders  map[string]*crew // workers that hold expired proxies
 	wants    []*want
 	sessions map[string]map[string]uint32 // sticky sessions, by worker and proxy
+
+	unlimited []string // workers that ignore perSite
 }
 
 // readCensus returns nil if there is no configuration or no worker.
@@ -104,6 +106,7 @@ func (p *Pool) readCensus(tx store.ReadTx) (*census, error) {
 	if c.names, err = upstreamNames(tx, have); err != nil {
 		return nil, err
 	}
+	c.unlimited = unlimitedWorkers(have, crews, c.now)
 	var queries []store.ScanQuery
 	for _, crew := range crews {
 		queries = append(queries, store.ScanQuery{Index: heldIndex(crew.id), Limit: p.o.MaxCounters})

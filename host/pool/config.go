@@ -110,10 +110,11 @@ func switched(written *poolconfig.Config, state *statev1.PoolConfig) *poolconfig
 		}
 		r.Enabled = !s.Disabled
 		if len(s.Upstreams) > 0 {
-			r.Upstreams = nil
+			var refs []poolconfig.Ref
 			for _, u := range s.Upstreams {
-				r.Upstreams = append(r.Upstreams, poolconfig.Ref{Name: u.Name, Weight: u.Weight, Priority: u.Priority})
+				refs = append(refs, poolconfig.Ref{Name: u.Name, Weight: u.Weight, Priority: u.Priority})
 			}
+			r.SetUpstreams(refs)
 		}
 		if s.Strategy != "" {
 			r.Strategy, r.StrategyConfig = s.Strategy, s.StrategyConfig.AsMap()
@@ -144,6 +145,10 @@ func (p *Pool) Publish(ctx context.Context, actor string, req *controlplanev1.Pu
 	if p.o.Sources != nil {
 		unreadable = p.o.Sources.Preflight(ctx, next)
 	}
+	ignored, err := p.rateWarnings(ctx, next)
+	if err != nil {
+		return nil, err
+	}
 	resp := &controlplanev1.PublishConfigResponse{}
 	run := func(tx store.ReadTx, write func(*statev1.PoolConfig) error) error {
 		state := new(statev1.PoolConfig)
@@ -162,7 +167,7 @@ func (p *Pool) Publish(ctx context.Context, actor string, req *controlplanev1.Pu
 		}
 		state.Revision++
 		state.Yaml, state.PublishedMs = req.Yaml, tx.Now().UnixMilli()
-		resp.Warnings = slices.Concat(next.Warnings(), keepSwitches(state, next), unreadable)
+		resp.Warnings = slices.Concat(next.Warnings(), keepSwitches(state, next), unreadable, ignored)
 		for _, u := range next.Upstreams {
 			if before != nil && before.shared[u.Name] && !u.Shared {
 				resp.Warnings = append(resp.Warnings, fmt.Sprintf("upstream %s is no longer shared, but its proxies are not exclusive until every worker has applied this revision and closed its connections to them", u.Name))

@@ -1,6 +1,7 @@
 package pool_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -43,4 +44,31 @@ func TestWorkersAreToldTheMargin(t *testing.T) {
 	if resp.SafetyMargin == nil || resp.SafetyMargin.AsDuration() != 17*time.Second {
 		t.Errorf("it is told %v", resp.SafetyMargin)
 	}
+}
+
+func TestPrioritiesSelectTheirStrategy(t *testing.T) {
+	w := newWorld(t)
+	want := func(what, strategy string) {
+		t.Helper()
+		c, err := w.p.InForce(w.ctx)
+		w.must(err)
+		if got := c.Routings[0].Strategy; got != strategy {
+			t.Errorf("%s: the strategy is %s, want %s", what, got, strategy)
+		}
+	}
+	override := func(priority uint32) {
+		_, err := w.p.SetRouting(w.ctx, operator, &controlplanev1.SetRoutingRequest{
+			Routing: "all", KeepEnabled: true, Upstreams: []*controlplanev1.UpstreamRef{{Name: "dc", Weight: 1, Priority: 1}, {Name: "spare", Weight: 1, Priority: priority}},
+		})
+		w.must(err)
+	}
+	want("without priorities", "round-robin")
+	w.publish(strings.Replace(document, "weight: 1", "priority: 1", 1))
+	want("with a backup", "priority")
+	override(1)
+	want("with equal priorities", "round-robin")
+	override(2)
+	want("with a backup in an override", "priority")
+	w.publish(document + "    strategy: round-robin\n")
+	want("with a written strategy", "round-robin")
 }

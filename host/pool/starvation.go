@@ -22,7 +22,7 @@ type starvation struct {
 	alarms []string
 }
 
-// Alarms describes the routings that some worker cannot serve.
+// Alarms describes the routings that some worker cannot serve as configured.
 func (p *Pool) Alarms() []string {
 	p.starved.mu.Lock()
 	defer p.starved.mu.Unlock()
@@ -38,6 +38,7 @@ func (s *starvation) update(c *census, all stock) {
 	if c == nil {
 		return
 	}
+	s.alarms = ignoredRates(c.config, c.unlimited)
 	workers := c.serving()
 	users := c.users(all, workers)
 	for i := range c.config.Routings {

@@ -88,19 +88,6 @@ func (p *Pool) viewOf(tx store.ReadTx, c *crew, have *published) (*view, error) 
 	return v, nil
 }
 
-// omitBans makes a snapshot verifiable by a worker that omits the optional accept_bans.
-func omitBans(s *controlplanev1.WorkerSnapshot) {
-	changed := false
-	for _, r := range s.Routings {
-		changed = changed || len(r.BanStatuses) > 0
-		r.BanStatuses, r.BanDuration = nil, nil
-	}
-	if changed {
-		sum := pooldigest.OfSnapshot(s)
-		s.Checksum = sum[:]
-	}
-}
-
 // fill adds proxies and their credentials to a view. Proxies whose credentials this
 // host does not have are left out: nobody could use them.
 func (p *Pool) fill(tx store.ReadTx, v *view, have *published, proxies []*statev1.ProxyState) error {

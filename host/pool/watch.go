@@ -37,9 +37,7 @@ func (p *Pool) Watch(ctx context.Context, req *controlplanev1.WatchSnapshotsRequ
 		if err != nil {
 			return err
 		}
-		if !req.AcceptBans {
-			omitBans(v.snapshot)
-		}
+		omitUnaccepted(v.snapshot, req)
 		changed := last == nil || !bytes.Equal(last.Checksum, v.snapshot.Checksum) || !proto.Equal(last.OutageGrace, v.snapshot.OutageGrace)
 		if changed || v.pending || !time.Now().Before(refresh) {
 			refresh = time.Now().Add(refreshAfter(v.validity))
@@ -123,7 +121,7 @@ func (p *Pool) openStream(ctx context.Context, req *controlplanev1.WatchSnapshot
 		if err := raiseEpoch(tx, req.LastOwnershipEpoch); err != nil {
 			return err
 		}
-		c.sent.StreamId = stream
+		c.sent.StreamId, c.sent.AcceptSites = stream, req.AcceptSites
 		if c.sent.Version, err = catchUp("last_version", c.sent.Version, req.LastVersion); err != nil {
 			return err
 		}

@@ -39,6 +39,9 @@ type Config struct {
 	MaxConnections uint32
 	// AcceptSOCKS4 lets the host assign SOCKS4 and SOCKS4A proxies. See upstream.Dialer.Tunnel.
 	AcceptSOCKS4 bool
+	// AcceptSites promises that the worker enforces Routing.SiteRequests and Routing.DeniedAt.
+	// Otherwise the hosts leave them out, and raise an alarm while a routing has such a limit.
+	AcceptSites bool
 	// MarksRequests promises that exactly one outcome of each request has Outcome.Request.
 	// Otherwise the hosts' traffic totals count each success as a request.
 	MarksRequests bool

@@ -70,7 +70,7 @@ func (s *session) open(ctx context.Context, h *host, full bool, applied func()) 
 	late := time.AfterFunc(firstFrame, func() { cancel(errSilent) })
 	defer late.Stop()
 
-	request := &controlplanev1.WatchSnapshotsRequest{WorkerId: s.w.config.WorkerID, SessionId: s.id, AcceptDelta: true, AcceptBans: true}
+	request := &controlplanev1.WatchSnapshotsRequest{WorkerId: s.w.config.WorkerID, SessionId: s.id, AcceptDelta: true, AcceptBans: true, AcceptSites: s.w.config.AcceptSites}
 	if c := s.w.held(); c != nil {
 		request.LastOwnershipEpoch = c.epoch
 		if !full {

@@ -18,6 +18,9 @@ func (r *Routing) Message() *controlplanev1.Routing {
 	if r.Ban.Duration > 0 {
 		m.BanDuration = durationpb.New(r.Ban.Duration)
 	}
+	if r.PerSite.Requests > 0 {
+		m.PerSite = &controlplanev1.SiteRate{Requests: r.PerSite.Requests, Period: durationpb.New(r.PerSite.Period)}
+	}
 	for _, ref := range r.Upstreams {
 		m.Upstreams = append(m.Upstreams, &controlplanev1.UpstreamRef{Name: ref.Name, Weight: ref.Weight, Priority: ref.Priority})
 	}

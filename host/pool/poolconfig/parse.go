@@ -211,8 +211,7 @@ func (p *parser) routing(v strict.Value, taken map[string]bool) Routing {
 	// Unlike dona pool serve, a pool fails immediately: its clients can try another gateway, and
 	// waiting requests would use up the connections that its other routings need.
 	r := Routing{
-		Enabled: true, Strategy: DefaultStrategy,
-		OnUnavailable: controlplanev1.OnUnavailable_ON_UNAVAILABLE_FAIL, Resolve: controlplanev1.Resolve_RESOLVE_REMOTE,
+		Enabled: true, OnUnavailable: controlplanev1.OnUnavailable_ON_UNAVAILABLE_FAIL, Resolve: controlplanev1.Resolve_RESOLVE_REMOTE,
 	}
 	var wait *strict.Value
 	v.NotEmpty("match", "targetPolicy", "resolve")
@@ -237,10 +236,13 @@ func (p *parser) routing(v strict.Value, taken map[string]bool) Routing {
 		"stickiness":   func(v strict.Value) { r.Stickiness = stickiness(v) },
 		"targetPolicy": func(v strict.Value) { r.TargetPolicy = p.targetPolicy(v) },
 		"ban":          func(v strict.Value) { r.Ban = ban(v) },
+		"perSite":      func(v strict.Value) { r.PerSite = rate(v) },
 		"check": func(v strict.Value) {
 			v.Fields(strict.Fields{"targets": func(v strict.Value) { r.Targets = targets(v) }})
 		},
 	}, "name", "upstreams")
+	r.StrategySet = r.Strategy != ""
+	r.SetUpstreams(r.Upstreams)
 	waits := r.OnUnavailable == controlplanev1.OnUnavailable_ON_UNAVAILABLE_WAIT
 	if waits && wait == nil {
 		r.WaitTimeout = DefaultWait
@@ -305,13 +307,13 @@ func stickiness(v strict.Value) (s Stickiness) {
 func ban(v strict.Value) (b Ban) {
 	v.Fields(strict.Fields{
 		"statuses": func(v strict.Value) {
-			b.Statuses = numbers(v, MaxStatuses, 400, 599)
+			b.Statuses = numbers(v, MaxStatuses, 300, 599)
 			if len(b.Statuses) == 0 || slices.Contains(b.Statuses, 407) {
-				v.Refuse("must list statuses from 400 to 599 other than 407, which always counts as a proxy failure")
+				v.Refuse("must list statuses from 300 to 599 other than 407, which always counts as a proxy failure")
 			}
 		},
 		"duration": func(v strict.Value) { v.Duration(&b.Duration, Least, Most) },
-	}, "statuses")
+	})
 	return b
 }
 

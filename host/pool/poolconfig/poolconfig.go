@@ -28,6 +28,7 @@ const (
 	MaxWeight        = 1_000_000
 	MaxInFlight      = 10_000
 	MaxPriority      = 1_000
+	MaxSiteRequests  = 1_000 // in one period of perSite
 
 	Least, Most = time.Second, 24 * time.Hour // of every duration but safetyMargin, which may be 0
 )
@@ -35,6 +36,7 @@ const (
 // Defaults of what a document leaves out.
 const (
 	DefaultStrategy    = "round-robin"
+	PriorityStrategy   = "priority" // if the routing's upstreams differ in priority
 	DefaultProbe       = "proxy"
 	DefaultCapacity    = 64
 	DefaultMaxInFlight = 32
@@ -149,6 +151,7 @@ type Routing struct {
 	Match          Match
 	Upstreams      []Ref
 	Strategy       string
+	StrategySet    bool           // by the document; otherwise Strategy follows from Upstreams
 	StrategyConfig map[string]any // as JSON holds it; nil = none
 	OnUnavailable  controlplanev1.OnUnavailable
 	WaitTimeout    time.Duration // 0 unless OnUnavailable is WAIT
@@ -157,11 +160,24 @@ type Routing struct {
 	TargetPolicy   TargetPolicy
 	Targets        []Target
 	Ban            Ban
+	PerSite        Rate
 }
 
-// Ban rests a proxy for one routing after certain responses.
+// SetUpstreams replaces the upstreams, and selects their strategy unless the document names one.
+func (r *Routing) SetUpstreams(refs []Ref) {
+	r.Upstreams = refs
+	if r.StrategySet {
+		return
+	}
+	r.Strategy = DefaultStrategy
+	if slices.ContainsFunc(refs, func(ref Ref) bool { return ref.Priority != refs[0].Priority }) {
+		r.Strategy = PriorityStrategy
+	}
+}
+
+// Ban suspends a proxy after certain responses.
 type Ban struct {
-	Statuses []uint32
+	Statuses []uint32      // gateways handle 403 and 429 without an entry
 	Duration time.Duration // 0 = the gateway's ejection backoff
 }
 

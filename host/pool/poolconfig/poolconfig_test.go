@@ -109,6 +109,8 @@ func TestBounds(t *testing.T) {
 		{"priority", MaxPriority, func(n int) string {
 			return upstream("") + fmt.Sprintf("routings: [{name: r, upstreams: [{name: u, priority: %d}]}]", n)
 		}},
+		{"requests per site", MaxSiteRequests, func(n int) string { return routing(fmt.Sprintf("    perSite: %d/1s\n", n)) }},
+		{"period per site, seconds", 24 * 60 * 60, func(n int) string { return routing(fmt.Sprintf("    perSite: 1/%ds\n", n)) }},
 		{"ttl, seconds", 24 * 60 * 60, func(n int) string { return upstream(fmt.Sprintf("    ttl: %ds\n", n)) }},
 		{"bytes", strict.MaxBytes, func(n int) string {
 			head := upstream("")

@@ -114,11 +114,12 @@ type routingDoc struct {
 	Stickiness     *stickinessDoc `yaml:"stickiness,omitempty"`
 	TargetPolicy   *policyDoc     `yaml:"targetPolicy,omitempty"`
 	Ban            *banDoc        `yaml:"ban,omitempty"`
+	PerSite        string         `yaml:"perSite,omitempty"`
 	Check          *targetsDoc    `yaml:"check,omitempty"`
 }
 
 type banDoc struct {
-	Statuses []uint32 `yaml:"statuses"`
+	Statuses []uint32 `yaml:"statuses,omitempty"`
 	Duration string   `yaml:"duration,omitempty"`
 }
 
@@ -222,7 +223,7 @@ func routingDocOf(r Routing) routingDoc {
 		}
 		d.Upstreams = append(d.Upstreams, rd)
 	}
-	if r.Strategy != DefaultStrategy {
+	if r.StrategySet {
 		d.Strategy = r.Strategy
 	}
 	if w := word(unavailableWords, unavailableValues, r.OnUnavailable); w != unavailableWords[0] {
@@ -238,7 +239,10 @@ func routingDocOf(r Routing) routingDoc {
 	if t := r.TargetPolicy; len(t.AllowHosts)+len(t.DenyHosts)+len(t.AllowPorts)+len(t.AllowCIDRs)+len(t.DenyCIDRs) > 0 || t.AllowPrivate {
 		d.TargetPolicy = &policyDoc{t.AllowHosts, t.DenyHosts, portsDoc(t.AllowPorts), t.AllowCIDRs, t.DenyCIDRs, t.AllowPrivate}
 	}
-	if len(r.Ban.Statuses) > 0 {
+	if r.PerSite.Requests > 0 {
+		d.PerSite = r.PerSite.String()
+	}
+	if len(r.Ban.Statuses) > 0 || r.Ban.Duration > 0 {
 		d.Ban = &banDoc{r.Ban.Statuses, unless(r.Ban.Duration, 0)}
 	}
 	if len(r.Targets) > 0 {

@@ -81,9 +81,6 @@ func (c *Config) routingWarnings() (warnings []string) {
 		if r.TargetPolicy.AllowPrivate {
 			warnings = append(warnings, key+".targetPolicy.allowPrivate: is true: clients can reach private and loopback addresses through the gateway")
 		}
-		if r.Strategy != "priority" && slices.ContainsFunc(r.Upstreams, func(ref Ref) bool { return ref.Priority != 0 }) {
-			warnings = append(warnings, fmt.Sprintf("%s.upstreams: have priorities, which strategy %s may ignore", key, r.Strategy))
-		}
 	}
 	return warnings
 }

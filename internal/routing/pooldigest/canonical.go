@@ -56,6 +56,13 @@ func AppendRouting(dst []byte, r *controlplanev1.Routing) []byte {
 	if d := r.GetBanDuration(); d != nil {
 		dst = appendTime(dst, 12, d)
 	}
+	if rate := r.GetPerSite(); rate != nil {
+		inner := appendUint(nil, 1, uint64(rate.GetRequests()))
+		if rate.GetPeriod() != nil {
+			inner = appendTime(inner, 2, rate.GetPeriod())
+		}
+		dst = appendElement(dst, 13, inner)
+	}
 	return dst
 }
 
@@ -103,7 +110,7 @@ func AppendProxy(dst []byte, p *controlplanev1.Proxy) []byte {
 		entry = appendElement(entry, 2, labels[k])
 		dst = appendElement(dst, 14, entry)
 	}
-	return dst
+	return appendStrings(dst, 15, p.GetDeniedSites())
 }
 
 // AppendCredential appends the canonical bytes of a credential.

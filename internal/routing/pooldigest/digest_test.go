@@ -253,3 +253,13 @@ func BenchmarkOfSnapshot(b *testing.B) {
 		pooldigest.OfSnapshot(s)
 	}
 }
+
+func TestSiteRateIsHashed(t *testing.T) {
+	for _, rate := range []*controlplanev1.SiteRate{{}, {Requests: 5}, {Requests: 5, Period: durationpb.New(20e9)}} {
+		r := &controlplanev1.Routing{Name: "shop", PerSite: rate}
+		want, err := proto.MarshalOptions{Deterministic: true}.Marshal(r)
+		if got := pooldigest.AppendRouting(nil, r); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("%v: got %x, want %x (%v)", rate, got, want, err)
+		}
+	}
+}

@@ -306,6 +306,56 @@ func (CheckLevel) EnumDescriptor() ([]byte, []int) {
 	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{4}
 }
 
+// Marks a failed EGRESS or TARGET check in which the proxy's own connection and login worked.
+type SiteFailure int32
+
+const (
+	SiteFailure_SITE_FAILURE_UNSPECIFIED SiteFailure = 0 // the proxy failed, or the probe cannot tell
+	SiteFailure_SITE_FAILURE_REFUSED     SiteFailure = 1 // the site refused the request, or the proxy denies that site
+	SiteFailure_SITE_FAILURE_UNREACHABLE SiteFailure = 2 // a reset, a timeout or a server error; the proxy's exit may be down
+)
+
+// Enum value maps for SiteFailure.
+var (
+	SiteFailure_name = map[int32]string{
+		0: "SITE_FAILURE_UNSPECIFIED",
+		1: "SITE_FAILURE_REFUSED",
+		2: "SITE_FAILURE_UNREACHABLE",
+	}
+	SiteFailure_value = map[string]int32{
+		"SITE_FAILURE_UNSPECIFIED": 0,
+		"SITE_FAILURE_REFUSED":     1,
+		"SITE_FAILURE_UNREACHABLE": 2,
+	}
+)
+
+func (x SiteFailure) Enum() *SiteFailure {
+	p := new(SiteFailure)
+	*p = x
+	return p
+}
+
+func (x SiteFailure) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (SiteFailure) Descriptor() protoreflect.EnumDescriptor {
+	return file_controlplane_v1_controlplane_proto_enumTypes[5].Descriptor()
+}
+
+func (SiteFailure) Type() protoreflect.EnumType {
+	return &file_controlplane_v1_controlplane_proto_enumTypes[5]
+}
+
+func (x SiteFailure) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use SiteFailure.Descriptor instead.
+func (SiteFailure) EnumDescriptor() ([]byte, []int) {
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{5}
+}
+
 type Stickiness_Mode int32
 
 const (
@@ -339,11 +389,11 @@ func (x Stickiness_Mode) String() string {
 }
 
 func (Stickiness_Mode) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[5].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[6].Descriptor()
 }
 
 func (Stickiness_Mode) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[5]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[6]
 }
 
 func (x Stickiness_Mode) Number() protoreflect.EnumNumber {
@@ -397,11 +447,11 @@ func (x Proxy_Protocol) String() string {
 }
 
 func (Proxy_Protocol) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[6].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[7].Descriptor()
 }
 
 func (Proxy_Protocol) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[6]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[7]
 }
 
 func (x Proxy_Protocol) Number() protoreflect.EnumNumber {
@@ -446,11 +496,11 @@ func (x Outcome_Request) String() string {
 }
 
 func (Outcome_Request) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[7].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[8].Descriptor()
 }
 
 func (Outcome_Request) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[7]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[8]
 }
 
 func (x Outcome_Request) Number() protoreflect.EnumNumber {
@@ -505,11 +555,11 @@ func (x Outcome_Verdict) String() string {
 }
 
 func (Outcome_Verdict) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[8].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[9].Descriptor()
 }
 
 func (Outcome_Verdict) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[8]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[9]
 }
 
 func (x Outcome_Verdict) Number() protoreflect.EnumNumber {
@@ -560,11 +610,11 @@ func (x Outcome_Stage) String() string {
 }
 
 func (Outcome_Stage) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[9].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[10].Descriptor()
 }
 
 func (Outcome_Stage) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[9]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[10]
 }
 
 func (x Outcome_Stage) Number() protoreflect.EnumNumber {
@@ -612,11 +662,11 @@ func (x HealthObservation_Result) String() string {
 }
 
 func (HealthObservation_Result) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[10].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[11].Descriptor()
 }
 
 func (HealthObservation_Result) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[10]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[11]
 }
 
 func (x HealthObservation_Result) Number() protoreflect.EnumNumber {
@@ -676,11 +726,11 @@ func (x ProxyStatus_State) String() string {
 }
 
 func (ProxyStatus_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[11].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[12].Descriptor()
 }
 
 func (ProxyStatus_State) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[11]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[12]
 }
 
 func (x ProxyStatus_State) Number() protoreflect.EnumNumber {
@@ -728,11 +778,11 @@ func (x Avoidance_Kind) String() string {
 }
 
 func (Avoidance_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[12].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[13].Descriptor()
 }
 
 func (Avoidance_Kind) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[12]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[13]
 }
 
 func (x Avoidance_Kind) Number() protoreflect.EnumNumber {
@@ -780,11 +830,11 @@ func (x UpdateProxyRequest_Action) String() string {
 }
 
 func (UpdateProxyRequest_Action) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[13].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[14].Descriptor()
 }
 
 func (UpdateProxyRequest_Action) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[13]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[14]
 }
 
 func (x UpdateProxyRequest_Action) Number() protoreflect.EnumNumber {
@@ -835,11 +885,11 @@ func (x DrainTicket_State) String() string {
 }
 
 func (DrainTicket_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[14].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[15].Descriptor()
 }
 
 func (DrainTicket_State) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[14]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[15]
 }
 
 func (x DrainTicket_State) Number() protoreflect.EnumNumber {
@@ -1076,7 +1126,8 @@ type WatchSnapshotsRequest struct {
 	LastChecksum       []byte                 `protobuf:"bytes,4,opt,name=last_checksum,json=lastChecksum,proto3" json:"last_checksum,omitempty"`
 	LastOwnershipEpoch uint64                 `protobuf:"varint,5,opt,name=last_ownership_epoch,json=lastOwnershipEpoch,proto3" json:"last_ownership_epoch,omitempty"`
 	AcceptDelta        bool                   `protobuf:"varint,6,opt,name=accept_delta,json=acceptDelta,proto3" json:"accept_delta,omitempty"`
-	AcceptBans         bool                   `protobuf:"varint,7,opt,name=accept_bans,json=acceptBans,proto3" json:"accept_bans,omitempty"` // the worker's checksum covers Routing.ban_statuses and ban_duration
+	AcceptBans         bool                   `protobuf:"varint,7,opt,name=accept_bans,json=acceptBans,proto3" json:"accept_bans,omitempty"`    // the worker's checksum covers Routing.ban_statuses and ban_duration
+	AcceptSites        bool                   `protobuf:"varint,8,opt,name=accept_sites,json=acceptSites,proto3" json:"accept_sites,omitempty"` // the worker enforces Routing.per_site and Proxy.denied_sites, and its checksum covers them
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -1156,6 +1207,13 @@ func (x *WatchSnapshotsRequest) GetAcceptDelta() bool {
 func (x *WatchSnapshotsRequest) GetAcceptBans() bool {
 	if x != nil {
 		return x.AcceptBans
+	}
+	return false
+}
+
+func (x *WatchSnapshotsRequest) GetAcceptSites() bool {
+	if x != nil {
+		return x.AcceptSites
 	}
 	return false
 }
@@ -1578,7 +1636,7 @@ type Routing struct {
 	// Response statuses that suspend a proxy for this routing. Sent only with accept_bans.
 	BanStatuses   []uint32             `protobuf:"varint,11,rep,packed,name=ban_statuses,json=banStatuses,proto3" json:"ban_statuses,omitempty"`
 	BanDuration   *durationpb.Duration `protobuf:"bytes,12,opt,name=ban_duration,json=banDuration,proto3" json:"ban_duration,omitempty"` // absent = the worker's ejection backoff
-	PerSite       *SiteRate            `protobuf:"bytes,13,opt,name=per_site,json=perSite,proto3" json:"per_site,omitempty"`             // absent = no limit
+	PerSite       *SiteRate            `protobuf:"bytes,13,opt,name=per_site,json=perSite,proto3" json:"per_site,omitempty"`             // absent = no limit. Sent only with accept_sites.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2045,7 +2103,7 @@ type Proxy struct {
 	Health            Health                 `protobuf:"varint,12,opt,name=health,proto3,enum=controlplane.v1.Health" json:"health,omitempty"`
 	DeniedRoutings    []string               `protobuf:"bytes,13,rep,name=denied_routings,json=deniedRoutings,proto3" json:"denied_routings,omitempty"` // routings whose TARGET checks failed
 	Labels            map[string]string      `protobuf:"bytes,14,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	DeniedSites       []string               `protobuf:"bytes,15,rep,name=denied_sites,json=deniedSites,proto3" json:"denied_sites,omitempty"`     // host names of check URLs that fail through it; it serves other sites
+	DeniedSites       []string               `protobuf:"bytes,15,rep,name=denied_sites,json=deniedSites,proto3" json:"denied_sites,omitempty"`     // host names of check URLs that fail through it; it serves other sites. Workers get it only with accept_sites.
 	ProtocolHint      bool                   `protobuf:"varint,20,opt,name=protocol_hint,json=protocolHint,proto3" json:"protocol_hint,omitempty"` // no check has confirmed protocol yet, and a probe may try others
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -3691,6 +3749,7 @@ type HealthObservation struct {
 	Detail        string                   `protobuf:"bytes,13,opt,name=detail,proto3" json:"detail,omitempty"`
 	Status        uint32                   `protobuf:"varint,14,opt,name=status,proto3" json:"status,omitempty"`                                         // HTTP status of the target, when there was one
 	Protocol      Proxy_Protocol           `protobuf:"varint,20,opt,name=protocol,proto3,enum=controlplane.v1.Proxy_Protocol" json:"protocol,omitempty"` // the one that succeeded, if the task had protocol_hint; unset = the hint
+	SiteFailure   SiteFailure              `protobuf:"varint,21,opt,name=site_failure,json=siteFailure,proto3,enum=controlplane.v1.SiteFailure" json:"site_failure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3828,6 +3887,13 @@ func (x *HealthObservation) GetProtocol() Proxy_Protocol {
 		return x.Protocol
 	}
 	return Proxy_PROTOCOL_UNSPECIFIED
+}
+
+func (x *HealthObservation) GetSiteFailure() SiteFailure {
+	if x != nil {
+		return x.SiteFailure
+	}
+	return SiteFailure_SITE_FAILURE_UNSPECIFIED
 }
 
 type ReportObservationsResponse struct {
@@ -4715,7 +4781,7 @@ type Avoidance struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          Avoidance_Kind         `protobuf:"varint,1,opt,name=kind,proto3,enum=controlplane.v1.Avoidance_Kind" json:"kind,omitempty"`
 	Routing       string                 `protobuf:"bytes,2,opt,name=routing,proto3" json:"routing,omitempty"`                                // empty = every routing
-	Site          string                 `protobuf:"bytes,3,opt,name=site,proto3" json:"site,omitempty"`                                      // BAN: the host name that refused the proxy
+	Site          string                 `protobuf:"bytes,3,opt,name=site,proto3" json:"site,omitempty"`                                      // BAN: the host name that refused the proxy. URL_CHECK: if set, only this host name avoids it
 	WholeRouting  bool                   `protobuf:"varint,4,opt,name=whole_routing,json=wholeRouting,proto3" json:"whole_routing,omitempty"` // BAN: the proxy is avoided for every site of the routing
 	Client        string                 `protobuf:"bytes,5,opt,name=client,proto3" json:"client,omitempty"`                                  // BAN: only this client, which reported it, avoids the proxy
 	Url           string                 `protobuf:"bytes,6,opt,name=url,proto3" json:"url,omitempty"`                                        // URL_CHECK
@@ -5495,6 +5561,7 @@ type UpstreamAvailability struct {
 	Alarms        []string          `protobuf:"bytes,9,rep,name=alarms,proto3" json:"alarms,omitempty"`                                                                                                               // problems with the health checks, as seen by the responding host
 	Banned        uint32            `protobuf:"varint,10,opt,name=banned,proto3" json:"banned,omitempty"`                                                                                                             // AVAILABLE proxies with at least one ban in effect
 	BannedBySite  map[string]uint32 `protobuf:"bytes,11,rep,name=banned_by_site,json=bannedBySite,proto3" json:"banned_by_site,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // the same, for the 10 sites that ban most
+	DeniedBySite  map[string]uint32 `protobuf:"bytes,12,rep,name=denied_by_site,json=deniedBySite,proto3" json:"denied_by_site,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // AVAILABLE proxies by each host name in their denied_sites
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5602,6 +5669,13 @@ func (x *UpstreamAvailability) GetBanned() uint32 {
 func (x *UpstreamAvailability) GetBannedBySite() map[string]uint32 {
 	if x != nil {
 		return x.BannedBySite
+	}
+	return nil
+}
+
+func (x *UpstreamAvailability) GetDeniedBySite() map[string]uint32 {
+	if x != nil {
+		return x.DeniedBySite
 	}
 	return nil
 }
@@ -5721,7 +5795,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x10protocol_version\x18\b \x01(\rR\x0fprotocolVersion\x12>\n" +
 	"\rsafety_margin\x18\t \x01(\v2\x19.google.protobuf.DurationR\fsafetyMargin\x12!\n" +
 	"\fkeeps_totals\x18\n" +
-	" \x01(\bR\vkeepsTotals\"\x91\x02\n" +
+	" \x01(\bR\vkeepsTotals\"\xb4\x02\n" +
 	"\x15WatchSnapshotsRequest\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x1d\n" +
 	"\n" +
@@ -5731,7 +5805,8 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x14last_ownership_epoch\x18\x05 \x01(\x04R\x12lastOwnershipEpoch\x12!\n" +
 	"\faccept_delta\x18\x06 \x01(\bR\vacceptDelta\x12\x1f\n" +
 	"\vaccept_bans\x18\a \x01(\bR\n" +
-	"acceptBans\"\x89\x01\n" +
+	"acceptBans\x12!\n" +
+	"\faccept_sites\x18\b \x01(\bR\vacceptSites\"\x89\x01\n" +
 	"\x0eSnapshotUpdate\x125\n" +
 	"\x04full\x18\x01 \x01(\v2\x1f.controlplane.v1.WorkerSnapshotH\x00R\x04full\x126\n" +
 	"\x05delta\x18\x02 \x01(\v2\x1e.controlplane.v1.SnapshotDeltaH\x00R\x05deltaB\b\n" +
@@ -6019,7 +6094,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x19ReportObservationsRequest\x12\x1d\n" +
 	"\n" +
 	"checker_id\x18\x01 \x01(\tR\tcheckerId\x12F\n" +
-	"\fobservations\x18\x02 \x03(\v2\".controlplane.v1.HealthObservationR\fobservations\"\xc3\x05\n" +
+	"\fobservations\x18\x02 \x03(\v2\".controlplane.v1.HealthObservationR\fobservations\"\x84\x06\n" +
 	"\x11HealthObservation\x12\x17\n" +
 	"\atask_id\x18\x01 \x01(\tR\x06taskId\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -6041,7 +6116,8 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"observedAt\x12\x16\n" +
 	"\x06detail\x18\r \x01(\tR\x06detail\x12\x16\n" +
 	"\x06status\x18\x0e \x01(\rR\x06status\x12;\n" +
-	"\bprotocol\x18\x14 \x01(\x0e2\x1f.controlplane.v1.Proxy.ProtocolR\bprotocol\"a\n" +
+	"\bprotocol\x18\x14 \x01(\x0e2\x1f.controlplane.v1.Proxy.ProtocolR\bprotocol\x12?\n" +
+	"\fsite_failure\x18\x15 \x01(\x0e2\x1c.controlplane.v1.SiteFailureR\vsiteFailure\"a\n" +
 	"\x06Result\x12\x16\n" +
 	"\x12RESULT_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eRESULT_SUCCESS\x10\x01\x12\x12\n" +
@@ -6198,7 +6274,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"credential\"\x18\n" +
 	"\x16GetAvailabilityRequest\"^\n" +
 	"\x17GetAvailabilityResponse\x12C\n" +
-	"\tupstreams\x18\x01 \x03(\v2%.controlplane.v1.UpstreamAvailabilityR\tupstreams\"\xc7\x05\n" +
+	"\tupstreams\x18\x01 \x03(\v2%.controlplane.v1.UpstreamAvailabilityR\tupstreams\"\xe7\x06\n" +
 	"\x14UpstreamAvailability\x12\x1a\n" +
 	"\bupstream\x18\x01 \x01(\tR\bupstream\x12M\n" +
 	"\bby_state\x18\x02 \x03(\v22.controlplane.v1.UpstreamAvailability.ByStateEntryR\abyState\x12+\n" +
@@ -6211,7 +6287,8 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x06alarms\x18\t \x03(\tR\x06alarms\x12\x16\n" +
 	"\x06banned\x18\n" +
 	" \x01(\rR\x06banned\x12]\n" +
-	"\x0ebanned_by_site\x18\v \x03(\v27.controlplane.v1.UpstreamAvailability.BannedBySiteEntryR\fbannedBySite\x1a:\n" +
+	"\x0ebanned_by_site\x18\v \x03(\v27.controlplane.v1.UpstreamAvailability.BannedBySiteEntryR\fbannedBySite\x12]\n" +
+	"\x0edenied_by_site\x18\f \x03(\v27.controlplane.v1.UpstreamAvailability.DeniedBySiteEntryR\fdeniedBySite\x1a:\n" +
 	"\fByStateEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1a;\n" +
@@ -6219,6 +6296,9 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1a?\n" +
 	"\x11BannedBySiteEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1a?\n" +
+	"\x11DeniedBySiteEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xd6\x01\n" +
 	"\fSourceStatus\x123\n" +
@@ -6262,7 +6342,11 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x17CHECK_LEVEL_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11CHECK_LEVEL_BASIC\x10\x01\x12\x16\n" +
 	"\x12CHECK_LEVEL_EGRESS\x10\x02\x12\x16\n" +
-	"\x12CHECK_LEVEL_TARGET\x10\x032\xeb\x04\n" +
+	"\x12CHECK_LEVEL_TARGET\x10\x03*c\n" +
+	"\vSiteFailure\x12\x1c\n" +
+	"\x18SITE_FAILURE_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14SITE_FAILURE_REFUSED\x10\x01\x12\x1c\n" +
+	"\x18SITE_FAILURE_UNREACHABLE\x10\x022\xeb\x04\n" +
 	"\x12WorkerControlPlane\x12a\n" +
 	"\x0eRegisterWorker\x12&.controlplane.v1.RegisterWorkerRequest\x1a'.controlplane.v1.RegisterWorkerResponse\x12[\n" +
 	"\x0eWatchSnapshots\x12&.controlplane.v1.WatchSnapshotsRequest\x1a\x1f.controlplane.v1.SnapshotUpdate0\x01\x12p\n" +
@@ -6302,231 +6386,235 @@ func file_controlplane_v1_controlplane_proto_rawDescGZIP() []byte {
 	return file_controlplane_v1_controlplane_proto_rawDescData
 }
 
-var file_controlplane_v1_controlplane_proto_enumTypes = make([]protoimpl.EnumInfo, 15)
-var file_controlplane_v1_controlplane_proto_msgTypes = make([]protoimpl.MessageInfo, 67)
+var file_controlplane_v1_controlplane_proto_enumTypes = make([]protoimpl.EnumInfo, 16)
+var file_controlplane_v1_controlplane_proto_msgTypes = make([]protoimpl.MessageInfo, 68)
 var file_controlplane_v1_controlplane_proto_goTypes = []any{
 	(OnUnavailable)(0),                  // 0: controlplane.v1.OnUnavailable
 	(Resolve)(0),                        // 1: controlplane.v1.Resolve
 	(Health)(0),                         // 2: controlplane.v1.Health
 	(ErrorClass)(0),                     // 3: controlplane.v1.ErrorClass
 	(CheckLevel)(0),                     // 4: controlplane.v1.CheckLevel
-	(Stickiness_Mode)(0),                // 5: controlplane.v1.Stickiness.Mode
-	(Proxy_Protocol)(0),                 // 6: controlplane.v1.Proxy.Protocol
-	(Outcome_Request)(0),                // 7: controlplane.v1.Outcome.Request
-	(Outcome_Verdict)(0),                // 8: controlplane.v1.Outcome.Verdict
-	(Outcome_Stage)(0),                  // 9: controlplane.v1.Outcome.Stage
-	(HealthObservation_Result)(0),       // 10: controlplane.v1.HealthObservation.Result
-	(ProxyStatus_State)(0),              // 11: controlplane.v1.ProxyStatus.State
-	(Avoidance_Kind)(0),                 // 12: controlplane.v1.Avoidance.Kind
-	(UpdateProxyRequest_Action)(0),      // 13: controlplane.v1.UpdateProxyRequest.Action
-	(DrainTicket_State)(0),              // 14: controlplane.v1.DrainTicket.State
-	(*RegisterWorkerRequest)(nil),       // 15: controlplane.v1.RegisterWorkerRequest
-	(*RegisterWorkerResponse)(nil),      // 16: controlplane.v1.RegisterWorkerResponse
-	(*WatchSnapshotsRequest)(nil),       // 17: controlplane.v1.WatchSnapshotsRequest
-	(*SnapshotUpdate)(nil),              // 18: controlplane.v1.SnapshotUpdate
-	(*WorkerSnapshot)(nil),              // 19: controlplane.v1.WorkerSnapshot
-	(*OutageGrace)(nil),                 // 20: controlplane.v1.OutageGrace
-	(*SnapshotDelta)(nil),               // 21: controlplane.v1.SnapshotDelta
-	(*Routing)(nil),                     // 22: controlplane.v1.Routing
-	(*SiteRate)(nil),                    // 23: controlplane.v1.SiteRate
-	(*RoutingMatch)(nil),                // 24: controlplane.v1.RoutingMatch
-	(*UpstreamRef)(nil),                 // 25: controlplane.v1.UpstreamRef
-	(*TargetPolicy)(nil),                // 26: controlplane.v1.TargetPolicy
-	(*Stickiness)(nil),                  // 27: controlplane.v1.Stickiness
-	(*Proxy)(nil),                       // 28: controlplane.v1.Proxy
-	(*CredentialRef)(nil),               // 29: controlplane.v1.CredentialRef
-	(*Credential)(nil),                  // 30: controlplane.v1.Credential
-	(*AcknowledgeSnapshotRequest)(nil),  // 31: controlplane.v1.AcknowledgeSnapshotRequest
-	(*AcknowledgeSnapshotResponse)(nil), // 32: controlplane.v1.AcknowledgeSnapshotResponse
-	(*ReportRuntimeRequest)(nil),        // 33: controlplane.v1.ReportRuntimeRequest
-	(*RuntimeCounter)(nil),              // 34: controlplane.v1.RuntimeCounter
-	(*ReportRuntimeResponse)(nil),       // 35: controlplane.v1.ReportRuntimeResponse
-	(*OutcomeBatch)(nil),                // 36: controlplane.v1.OutcomeBatch
-	(*Outcome)(nil),                     // 37: controlplane.v1.Outcome
-	(*ReportOutcomesResponse)(nil),      // 38: controlplane.v1.ReportOutcomesResponse
-	(*AcknowledgeDrainRequest)(nil),     // 39: controlplane.v1.AcknowledgeDrainRequest
-	(*AcknowledgeDrainResponse)(nil),    // 40: controlplane.v1.AcknowledgeDrainResponse
-	(*RegisterCheckerRequest)(nil),      // 41: controlplane.v1.RegisterCheckerRequest
-	(*ProbePlugin)(nil),                 // 42: controlplane.v1.ProbePlugin
-	(*RegisterCheckerResponse)(nil),     // 43: controlplane.v1.RegisterCheckerResponse
-	(*StreamCheckTasksRequest)(nil),     // 44: controlplane.v1.StreamCheckTasksRequest
-	(*CheckTask)(nil),                   // 45: controlplane.v1.CheckTask
-	(*ReportObservationsRequest)(nil),   // 46: controlplane.v1.ReportObservationsRequest
-	(*HealthObservation)(nil),           // 47: controlplane.v1.HealthObservation
-	(*ReportObservationsResponse)(nil),  // 48: controlplane.v1.ReportObservationsResponse
-	(*ObservationReceipt)(nil),          // 49: controlplane.v1.ObservationReceipt
-	(*PublishConfigRequest)(nil),        // 50: controlplane.v1.PublishConfigRequest
-	(*PublishConfigResponse)(nil),       // 51: controlplane.v1.PublishConfigResponse
-	(*GetConfigRequest)(nil),            // 52: controlplane.v1.GetConfigRequest
-	(*GetConfigResponse)(nil),           // 53: controlplane.v1.GetConfigResponse
-	(*PoolRevision)(nil),                // 54: controlplane.v1.PoolRevision
-	(*SetUpstreamEnabledRequest)(nil),   // 55: controlplane.v1.SetUpstreamEnabledRequest
-	(*SetRoutingRequest)(nil),           // 56: controlplane.v1.SetRoutingRequest
-	(*ImportProxiesRequest)(nil),        // 57: controlplane.v1.ImportProxiesRequest
-	(*ImportProxiesResponse)(nil),       // 58: controlplane.v1.ImportProxiesResponse
-	(*ListProxiesRequest)(nil),          // 59: controlplane.v1.ListProxiesRequest
-	(*ListProxiesResponse)(nil),         // 60: controlplane.v1.ListProxiesResponse
-	(*ProxyStatus)(nil),                 // 61: controlplane.v1.ProxyStatus
-	(*Avoidance)(nil),                   // 62: controlplane.v1.Avoidance
-	(*UpdateProxyRequest)(nil),          // 63: controlplane.v1.UpdateProxyRequest
-	(*ListWorkersRequest)(nil),          // 64: controlplane.v1.ListWorkersRequest
-	(*ListWorkersResponse)(nil),         // 65: controlplane.v1.ListWorkersResponse
-	(*WorkerStatus)(nil),                // 66: controlplane.v1.WorkerStatus
-	(*BeginDrainRequest)(nil),           // 67: controlplane.v1.BeginDrainRequest
-	(*DrainTicket)(nil),                 // 68: controlplane.v1.DrainTicket
-	(*ExtractRequest)(nil),              // 69: controlplane.v1.ExtractRequest
-	(*ExtractResponse)(nil),             // 70: controlplane.v1.ExtractResponse
-	(*ExtractedProxy)(nil),              // 71: controlplane.v1.ExtractedProxy
-	(*GetAvailabilityRequest)(nil),      // 72: controlplane.v1.GetAvailabilityRequest
-	(*GetAvailabilityResponse)(nil),     // 73: controlplane.v1.GetAvailabilityResponse
-	(*UpstreamAvailability)(nil),        // 74: controlplane.v1.UpstreamAvailability
-	(*SourceStatus)(nil),                // 75: controlplane.v1.SourceStatus
-	nil,                                 // 76: controlplane.v1.Proxy.LabelsEntry
-	nil,                                 // 77: controlplane.v1.CheckTask.LabelsEntry
-	nil,                                 // 78: controlplane.v1.ExtractRequest.LabelsEntry
-	nil,                                 // 79: controlplane.v1.UpstreamAvailability.ByStateEntry
-	nil,                                 // 80: controlplane.v1.UpstreamAvailability.ExcludedEntry
-	nil,                                 // 81: controlplane.v1.UpstreamAvailability.BannedBySiteEntry
-	(*durationpb.Duration)(nil),         // 82: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),       // 83: google.protobuf.Timestamp
-	(*v1.Plan)(nil),                     // 84: dona.v1.Plan
-	(*structpb.Struct)(nil),             // 85: google.protobuf.Struct
+	(SiteFailure)(0),                    // 5: controlplane.v1.SiteFailure
+	(Stickiness_Mode)(0),                // 6: controlplane.v1.Stickiness.Mode
+	(Proxy_Protocol)(0),                 // 7: controlplane.v1.Proxy.Protocol
+	(Outcome_Request)(0),                // 8: controlplane.v1.Outcome.Request
+	(Outcome_Verdict)(0),                // 9: controlplane.v1.Outcome.Verdict
+	(Outcome_Stage)(0),                  // 10: controlplane.v1.Outcome.Stage
+	(HealthObservation_Result)(0),       // 11: controlplane.v1.HealthObservation.Result
+	(ProxyStatus_State)(0),              // 12: controlplane.v1.ProxyStatus.State
+	(Avoidance_Kind)(0),                 // 13: controlplane.v1.Avoidance.Kind
+	(UpdateProxyRequest_Action)(0),      // 14: controlplane.v1.UpdateProxyRequest.Action
+	(DrainTicket_State)(0),              // 15: controlplane.v1.DrainTicket.State
+	(*RegisterWorkerRequest)(nil),       // 16: controlplane.v1.RegisterWorkerRequest
+	(*RegisterWorkerResponse)(nil),      // 17: controlplane.v1.RegisterWorkerResponse
+	(*WatchSnapshotsRequest)(nil),       // 18: controlplane.v1.WatchSnapshotsRequest
+	(*SnapshotUpdate)(nil),              // 19: controlplane.v1.SnapshotUpdate
+	(*WorkerSnapshot)(nil),              // 20: controlplane.v1.WorkerSnapshot
+	(*OutageGrace)(nil),                 // 21: controlplane.v1.OutageGrace
+	(*SnapshotDelta)(nil),               // 22: controlplane.v1.SnapshotDelta
+	(*Routing)(nil),                     // 23: controlplane.v1.Routing
+	(*SiteRate)(nil),                    // 24: controlplane.v1.SiteRate
+	(*RoutingMatch)(nil),                // 25: controlplane.v1.RoutingMatch
+	(*UpstreamRef)(nil),                 // 26: controlplane.v1.UpstreamRef
+	(*TargetPolicy)(nil),                // 27: controlplane.v1.TargetPolicy
+	(*Stickiness)(nil),                  // 28: controlplane.v1.Stickiness
+	(*Proxy)(nil),                       // 29: controlplane.v1.Proxy
+	(*CredentialRef)(nil),               // 30: controlplane.v1.CredentialRef
+	(*Credential)(nil),                  // 31: controlplane.v1.Credential
+	(*AcknowledgeSnapshotRequest)(nil),  // 32: controlplane.v1.AcknowledgeSnapshotRequest
+	(*AcknowledgeSnapshotResponse)(nil), // 33: controlplane.v1.AcknowledgeSnapshotResponse
+	(*ReportRuntimeRequest)(nil),        // 34: controlplane.v1.ReportRuntimeRequest
+	(*RuntimeCounter)(nil),              // 35: controlplane.v1.RuntimeCounter
+	(*ReportRuntimeResponse)(nil),       // 36: controlplane.v1.ReportRuntimeResponse
+	(*OutcomeBatch)(nil),                // 37: controlplane.v1.OutcomeBatch
+	(*Outcome)(nil),                     // 38: controlplane.v1.Outcome
+	(*ReportOutcomesResponse)(nil),      // 39: controlplane.v1.ReportOutcomesResponse
+	(*AcknowledgeDrainRequest)(nil),     // 40: controlplane.v1.AcknowledgeDrainRequest
+	(*AcknowledgeDrainResponse)(nil),    // 41: controlplane.v1.AcknowledgeDrainResponse
+	(*RegisterCheckerRequest)(nil),      // 42: controlplane.v1.RegisterCheckerRequest
+	(*ProbePlugin)(nil),                 // 43: controlplane.v1.ProbePlugin
+	(*RegisterCheckerResponse)(nil),     // 44: controlplane.v1.RegisterCheckerResponse
+	(*StreamCheckTasksRequest)(nil),     // 45: controlplane.v1.StreamCheckTasksRequest
+	(*CheckTask)(nil),                   // 46: controlplane.v1.CheckTask
+	(*ReportObservationsRequest)(nil),   // 47: controlplane.v1.ReportObservationsRequest
+	(*HealthObservation)(nil),           // 48: controlplane.v1.HealthObservation
+	(*ReportObservationsResponse)(nil),  // 49: controlplane.v1.ReportObservationsResponse
+	(*ObservationReceipt)(nil),          // 50: controlplane.v1.ObservationReceipt
+	(*PublishConfigRequest)(nil),        // 51: controlplane.v1.PublishConfigRequest
+	(*PublishConfigResponse)(nil),       // 52: controlplane.v1.PublishConfigResponse
+	(*GetConfigRequest)(nil),            // 53: controlplane.v1.GetConfigRequest
+	(*GetConfigResponse)(nil),           // 54: controlplane.v1.GetConfigResponse
+	(*PoolRevision)(nil),                // 55: controlplane.v1.PoolRevision
+	(*SetUpstreamEnabledRequest)(nil),   // 56: controlplane.v1.SetUpstreamEnabledRequest
+	(*SetRoutingRequest)(nil),           // 57: controlplane.v1.SetRoutingRequest
+	(*ImportProxiesRequest)(nil),        // 58: controlplane.v1.ImportProxiesRequest
+	(*ImportProxiesResponse)(nil),       // 59: controlplane.v1.ImportProxiesResponse
+	(*ListProxiesRequest)(nil),          // 60: controlplane.v1.ListProxiesRequest
+	(*ListProxiesResponse)(nil),         // 61: controlplane.v1.ListProxiesResponse
+	(*ProxyStatus)(nil),                 // 62: controlplane.v1.ProxyStatus
+	(*Avoidance)(nil),                   // 63: controlplane.v1.Avoidance
+	(*UpdateProxyRequest)(nil),          // 64: controlplane.v1.UpdateProxyRequest
+	(*ListWorkersRequest)(nil),          // 65: controlplane.v1.ListWorkersRequest
+	(*ListWorkersResponse)(nil),         // 66: controlplane.v1.ListWorkersResponse
+	(*WorkerStatus)(nil),                // 67: controlplane.v1.WorkerStatus
+	(*BeginDrainRequest)(nil),           // 68: controlplane.v1.BeginDrainRequest
+	(*DrainTicket)(nil),                 // 69: controlplane.v1.DrainTicket
+	(*ExtractRequest)(nil),              // 70: controlplane.v1.ExtractRequest
+	(*ExtractResponse)(nil),             // 71: controlplane.v1.ExtractResponse
+	(*ExtractedProxy)(nil),              // 72: controlplane.v1.ExtractedProxy
+	(*GetAvailabilityRequest)(nil),      // 73: controlplane.v1.GetAvailabilityRequest
+	(*GetAvailabilityResponse)(nil),     // 74: controlplane.v1.GetAvailabilityResponse
+	(*UpstreamAvailability)(nil),        // 75: controlplane.v1.UpstreamAvailability
+	(*SourceStatus)(nil),                // 76: controlplane.v1.SourceStatus
+	nil,                                 // 77: controlplane.v1.Proxy.LabelsEntry
+	nil,                                 // 78: controlplane.v1.CheckTask.LabelsEntry
+	nil,                                 // 79: controlplane.v1.ExtractRequest.LabelsEntry
+	nil,                                 // 80: controlplane.v1.UpstreamAvailability.ByStateEntry
+	nil,                                 // 81: controlplane.v1.UpstreamAvailability.ExcludedEntry
+	nil,                                 // 82: controlplane.v1.UpstreamAvailability.BannedBySiteEntry
+	nil,                                 // 83: controlplane.v1.UpstreamAvailability.DeniedBySiteEntry
+	(*durationpb.Duration)(nil),         // 84: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),       // 85: google.protobuf.Timestamp
+	(*v1.Plan)(nil),                     // 86: dona.v1.Plan
+	(*structpb.Struct)(nil),             // 87: google.protobuf.Struct
 }
 var file_controlplane_v1_controlplane_proto_depIdxs = []int32{
-	82,  // 0: controlplane.v1.RegisterWorkerResponse.max_stale_age:type_name -> google.protobuf.Duration
-	82,  // 1: controlplane.v1.RegisterWorkerResponse.session_ttl:type_name -> google.protobuf.Duration
-	82,  // 2: controlplane.v1.RegisterWorkerResponse.runtime_interval:type_name -> google.protobuf.Duration
-	82,  // 3: controlplane.v1.RegisterWorkerResponse.safety_margin:type_name -> google.protobuf.Duration
-	19,  // 4: controlplane.v1.SnapshotUpdate.full:type_name -> controlplane.v1.WorkerSnapshot
-	21,  // 5: controlplane.v1.SnapshotUpdate.delta:type_name -> controlplane.v1.SnapshotDelta
-	83,  // 6: controlplane.v1.WorkerSnapshot.generated_at:type_name -> google.protobuf.Timestamp
-	83,  // 7: controlplane.v1.WorkerSnapshot.valid_until:type_name -> google.protobuf.Timestamp
-	22,  // 8: controlplane.v1.WorkerSnapshot.routings:type_name -> controlplane.v1.Routing
-	28,  // 9: controlplane.v1.WorkerSnapshot.proxies:type_name -> controlplane.v1.Proxy
-	30,  // 10: controlplane.v1.WorkerSnapshot.credentials:type_name -> controlplane.v1.Credential
-	20,  // 11: controlplane.v1.WorkerSnapshot.outage_grace:type_name -> controlplane.v1.OutageGrace
-	82,  // 12: controlplane.v1.OutageGrace.duration:type_name -> google.protobuf.Duration
-	83,  // 13: controlplane.v1.SnapshotDelta.generated_at:type_name -> google.protobuf.Timestamp
-	83,  // 14: controlplane.v1.SnapshotDelta.valid_until:type_name -> google.protobuf.Timestamp
-	22,  // 15: controlplane.v1.SnapshotDelta.routings:type_name -> controlplane.v1.Routing
-	28,  // 16: controlplane.v1.SnapshotDelta.upsert_proxies:type_name -> controlplane.v1.Proxy
-	30,  // 17: controlplane.v1.SnapshotDelta.upsert_credentials:type_name -> controlplane.v1.Credential
-	29,  // 18: controlplane.v1.SnapshotDelta.removed_credentials:type_name -> controlplane.v1.CredentialRef
-	20,  // 19: controlplane.v1.SnapshotDelta.outage_grace:type_name -> controlplane.v1.OutageGrace
-	24,  // 20: controlplane.v1.Routing.match:type_name -> controlplane.v1.RoutingMatch
-	25,  // 21: controlplane.v1.Routing.upstreams:type_name -> controlplane.v1.UpstreamRef
-	84,  // 22: controlplane.v1.Routing.plan:type_name -> dona.v1.Plan
+	84,  // 0: controlplane.v1.RegisterWorkerResponse.max_stale_age:type_name -> google.protobuf.Duration
+	84,  // 1: controlplane.v1.RegisterWorkerResponse.session_ttl:type_name -> google.protobuf.Duration
+	84,  // 2: controlplane.v1.RegisterWorkerResponse.runtime_interval:type_name -> google.protobuf.Duration
+	84,  // 3: controlplane.v1.RegisterWorkerResponse.safety_margin:type_name -> google.protobuf.Duration
+	20,  // 4: controlplane.v1.SnapshotUpdate.full:type_name -> controlplane.v1.WorkerSnapshot
+	22,  // 5: controlplane.v1.SnapshotUpdate.delta:type_name -> controlplane.v1.SnapshotDelta
+	85,  // 6: controlplane.v1.WorkerSnapshot.generated_at:type_name -> google.protobuf.Timestamp
+	85,  // 7: controlplane.v1.WorkerSnapshot.valid_until:type_name -> google.protobuf.Timestamp
+	23,  // 8: controlplane.v1.WorkerSnapshot.routings:type_name -> controlplane.v1.Routing
+	29,  // 9: controlplane.v1.WorkerSnapshot.proxies:type_name -> controlplane.v1.Proxy
+	31,  // 10: controlplane.v1.WorkerSnapshot.credentials:type_name -> controlplane.v1.Credential
+	21,  // 11: controlplane.v1.WorkerSnapshot.outage_grace:type_name -> controlplane.v1.OutageGrace
+	84,  // 12: controlplane.v1.OutageGrace.duration:type_name -> google.protobuf.Duration
+	85,  // 13: controlplane.v1.SnapshotDelta.generated_at:type_name -> google.protobuf.Timestamp
+	85,  // 14: controlplane.v1.SnapshotDelta.valid_until:type_name -> google.protobuf.Timestamp
+	23,  // 15: controlplane.v1.SnapshotDelta.routings:type_name -> controlplane.v1.Routing
+	29,  // 16: controlplane.v1.SnapshotDelta.upsert_proxies:type_name -> controlplane.v1.Proxy
+	31,  // 17: controlplane.v1.SnapshotDelta.upsert_credentials:type_name -> controlplane.v1.Credential
+	30,  // 18: controlplane.v1.SnapshotDelta.removed_credentials:type_name -> controlplane.v1.CredentialRef
+	21,  // 19: controlplane.v1.SnapshotDelta.outage_grace:type_name -> controlplane.v1.OutageGrace
+	25,  // 20: controlplane.v1.Routing.match:type_name -> controlplane.v1.RoutingMatch
+	26,  // 21: controlplane.v1.Routing.upstreams:type_name -> controlplane.v1.UpstreamRef
+	86,  // 22: controlplane.v1.Routing.plan:type_name -> dona.v1.Plan
 	0,   // 23: controlplane.v1.Routing.on_unavailable:type_name -> controlplane.v1.OnUnavailable
-	82,  // 24: controlplane.v1.Routing.wait_timeout:type_name -> google.protobuf.Duration
-	26,  // 25: controlplane.v1.Routing.target_policy:type_name -> controlplane.v1.TargetPolicy
+	84,  // 24: controlplane.v1.Routing.wait_timeout:type_name -> google.protobuf.Duration
+	27,  // 25: controlplane.v1.Routing.target_policy:type_name -> controlplane.v1.TargetPolicy
 	1,   // 26: controlplane.v1.Routing.resolve:type_name -> controlplane.v1.Resolve
-	27,  // 27: controlplane.v1.Routing.stickiness:type_name -> controlplane.v1.Stickiness
-	82,  // 28: controlplane.v1.Routing.ban_duration:type_name -> google.protobuf.Duration
-	23,  // 29: controlplane.v1.Routing.per_site:type_name -> controlplane.v1.SiteRate
-	82,  // 30: controlplane.v1.SiteRate.period:type_name -> google.protobuf.Duration
-	5,   // 31: controlplane.v1.Stickiness.mode:type_name -> controlplane.v1.Stickiness.Mode
-	82,  // 32: controlplane.v1.Stickiness.ttl:type_name -> google.protobuf.Duration
-	82,  // 33: controlplane.v1.Stickiness.idle:type_name -> google.protobuf.Duration
-	6,   // 34: controlplane.v1.Proxy.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	83,  // 35: controlplane.v1.Proxy.expires_at:type_name -> google.protobuf.Timestamp
-	83,  // 36: controlplane.v1.Proxy.usable_until:type_name -> google.protobuf.Timestamp
+	28,  // 27: controlplane.v1.Routing.stickiness:type_name -> controlplane.v1.Stickiness
+	84,  // 28: controlplane.v1.Routing.ban_duration:type_name -> google.protobuf.Duration
+	24,  // 29: controlplane.v1.Routing.per_site:type_name -> controlplane.v1.SiteRate
+	84,  // 30: controlplane.v1.SiteRate.period:type_name -> google.protobuf.Duration
+	6,   // 31: controlplane.v1.Stickiness.mode:type_name -> controlplane.v1.Stickiness.Mode
+	84,  // 32: controlplane.v1.Stickiness.ttl:type_name -> google.protobuf.Duration
+	84,  // 33: controlplane.v1.Stickiness.idle:type_name -> google.protobuf.Duration
+	7,   // 34: controlplane.v1.Proxy.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	85,  // 35: controlplane.v1.Proxy.expires_at:type_name -> google.protobuf.Timestamp
+	85,  // 36: controlplane.v1.Proxy.usable_until:type_name -> google.protobuf.Timestamp
 	2,   // 37: controlplane.v1.Proxy.health:type_name -> controlplane.v1.Health
-	76,  // 38: controlplane.v1.Proxy.labels:type_name -> controlplane.v1.Proxy.LabelsEntry
-	83,  // 39: controlplane.v1.ReportRuntimeRequest.observed_at:type_name -> google.protobuf.Timestamp
-	34,  // 40: controlplane.v1.ReportRuntimeRequest.counters:type_name -> controlplane.v1.RuntimeCounter
-	37,  // 41: controlplane.v1.OutcomeBatch.outcomes:type_name -> controlplane.v1.Outcome
-	9,   // 42: controlplane.v1.Outcome.stage:type_name -> controlplane.v1.Outcome.Stage
+	77,  // 38: controlplane.v1.Proxy.labels:type_name -> controlplane.v1.Proxy.LabelsEntry
+	85,  // 39: controlplane.v1.ReportRuntimeRequest.observed_at:type_name -> google.protobuf.Timestamp
+	35,  // 40: controlplane.v1.ReportRuntimeRequest.counters:type_name -> controlplane.v1.RuntimeCounter
+	38,  // 41: controlplane.v1.OutcomeBatch.outcomes:type_name -> controlplane.v1.Outcome
+	10,  // 42: controlplane.v1.Outcome.stage:type_name -> controlplane.v1.Outcome.Stage
 	3,   // 43: controlplane.v1.Outcome.error_class:type_name -> controlplane.v1.ErrorClass
-	8,   // 44: controlplane.v1.Outcome.verdict:type_name -> controlplane.v1.Outcome.Verdict
-	7,   // 45: controlplane.v1.Outcome.request:type_name -> controlplane.v1.Outcome.Request
+	9,   // 44: controlplane.v1.Outcome.verdict:type_name -> controlplane.v1.Outcome.Verdict
+	8,   // 45: controlplane.v1.Outcome.request:type_name -> controlplane.v1.Outcome.Request
 	4,   // 46: controlplane.v1.RegisterCheckerRequest.levels:type_name -> controlplane.v1.CheckLevel
-	42,  // 47: controlplane.v1.RegisterCheckerRequest.probes:type_name -> controlplane.v1.ProbePlugin
+	43,  // 47: controlplane.v1.RegisterCheckerRequest.probes:type_name -> controlplane.v1.ProbePlugin
 	4,   // 48: controlplane.v1.StreamCheckTasksRequest.levels:type_name -> controlplane.v1.CheckLevel
 	4,   // 49: controlplane.v1.CheckTask.level:type_name -> controlplane.v1.CheckLevel
-	28,  // 50: controlplane.v1.CheckTask.proxy:type_name -> controlplane.v1.Proxy
-	30,  // 51: controlplane.v1.CheckTask.credential:type_name -> controlplane.v1.Credential
-	83,  // 52: controlplane.v1.CheckTask.deadline:type_name -> google.protobuf.Timestamp
-	82,  // 53: controlplane.v1.CheckTask.timeout:type_name -> google.protobuf.Duration
-	85,  // 54: controlplane.v1.CheckTask.probe_config:type_name -> google.protobuf.Struct
-	77,  // 55: controlplane.v1.CheckTask.labels:type_name -> controlplane.v1.CheckTask.LabelsEntry
-	47,  // 56: controlplane.v1.ReportObservationsRequest.observations:type_name -> controlplane.v1.HealthObservation
+	29,  // 50: controlplane.v1.CheckTask.proxy:type_name -> controlplane.v1.Proxy
+	31,  // 51: controlplane.v1.CheckTask.credential:type_name -> controlplane.v1.Credential
+	85,  // 52: controlplane.v1.CheckTask.deadline:type_name -> google.protobuf.Timestamp
+	84,  // 53: controlplane.v1.CheckTask.timeout:type_name -> google.protobuf.Duration
+	87,  // 54: controlplane.v1.CheckTask.probe_config:type_name -> google.protobuf.Struct
+	78,  // 55: controlplane.v1.CheckTask.labels:type_name -> controlplane.v1.CheckTask.LabelsEntry
+	48,  // 56: controlplane.v1.ReportObservationsRequest.observations:type_name -> controlplane.v1.HealthObservation
 	4,   // 57: controlplane.v1.HealthObservation.level:type_name -> controlplane.v1.CheckLevel
-	10,  // 58: controlplane.v1.HealthObservation.result:type_name -> controlplane.v1.HealthObservation.Result
+	11,  // 58: controlplane.v1.HealthObservation.result:type_name -> controlplane.v1.HealthObservation.Result
 	3,   // 59: controlplane.v1.HealthObservation.error_class:type_name -> controlplane.v1.ErrorClass
-	83,  // 60: controlplane.v1.HealthObservation.observed_at:type_name -> google.protobuf.Timestamp
-	6,   // 61: controlplane.v1.HealthObservation.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	49,  // 62: controlplane.v1.ReportObservationsResponse.receipts:type_name -> controlplane.v1.ObservationReceipt
-	25,  // 63: controlplane.v1.SetRoutingRequest.upstreams:type_name -> controlplane.v1.UpstreamRef
-	85,  // 64: controlplane.v1.SetRoutingRequest.strategy_config:type_name -> google.protobuf.Struct
-	82,  // 65: controlplane.v1.ImportProxiesRequest.ttl:type_name -> google.protobuf.Duration
-	61,  // 66: controlplane.v1.ListProxiesResponse.proxies:type_name -> controlplane.v1.ProxyStatus
-	28,  // 67: controlplane.v1.ProxyStatus.proxy:type_name -> controlplane.v1.Proxy
-	11,  // 68: controlplane.v1.ProxyStatus.state:type_name -> controlplane.v1.ProxyStatus.State
-	83,  // 69: controlplane.v1.ProxyStatus.last_checked_at:type_name -> google.protobuf.Timestamp
-	62,  // 70: controlplane.v1.ProxyStatus.avoided:type_name -> controlplane.v1.Avoidance
-	12,  // 71: controlplane.v1.Avoidance.kind:type_name -> controlplane.v1.Avoidance.Kind
-	83,  // 72: controlplane.v1.Avoidance.until:type_name -> google.protobuf.Timestamp
-	13,  // 73: controlplane.v1.UpdateProxyRequest.action:type_name -> controlplane.v1.UpdateProxyRequest.Action
-	66,  // 74: controlplane.v1.ListWorkersResponse.workers:type_name -> controlplane.v1.WorkerStatus
-	83,  // 75: controlplane.v1.WorkerStatus.session_expires_at:type_name -> google.protobuf.Timestamp
-	14,  // 76: controlplane.v1.DrainTicket.state:type_name -> controlplane.v1.DrainTicket.State
-	6,   // 77: controlplane.v1.ExtractRequest.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	82,  // 78: controlplane.v1.ExtractRequest.min_remaining:type_name -> google.protobuf.Duration
-	78,  // 79: controlplane.v1.ExtractRequest.labels:type_name -> controlplane.v1.ExtractRequest.LabelsEntry
-	71,  // 80: controlplane.v1.ExtractResponse.proxies:type_name -> controlplane.v1.ExtractedProxy
-	28,  // 81: controlplane.v1.ExtractedProxy.proxy:type_name -> controlplane.v1.Proxy
-	30,  // 82: controlplane.v1.ExtractedProxy.credential:type_name -> controlplane.v1.Credential
-	74,  // 83: controlplane.v1.GetAvailabilityResponse.upstreams:type_name -> controlplane.v1.UpstreamAvailability
-	79,  // 84: controlplane.v1.UpstreamAvailability.by_state:type_name -> controlplane.v1.UpstreamAvailability.ByStateEntry
-	75,  // 85: controlplane.v1.UpstreamAvailability.source:type_name -> controlplane.v1.SourceStatus
-	80,  // 86: controlplane.v1.UpstreamAvailability.excluded:type_name -> controlplane.v1.UpstreamAvailability.ExcludedEntry
-	81,  // 87: controlplane.v1.UpstreamAvailability.banned_by_site:type_name -> controlplane.v1.UpstreamAvailability.BannedBySiteEntry
-	83,  // 88: controlplane.v1.SourceStatus.read_at:type_name -> google.protobuf.Timestamp
-	15,  // 89: controlplane.v1.WorkerControlPlane.RegisterWorker:input_type -> controlplane.v1.RegisterWorkerRequest
-	17,  // 90: controlplane.v1.WorkerControlPlane.WatchSnapshots:input_type -> controlplane.v1.WatchSnapshotsRequest
-	31,  // 91: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:input_type -> controlplane.v1.AcknowledgeSnapshotRequest
-	33,  // 92: controlplane.v1.WorkerControlPlane.ReportRuntime:input_type -> controlplane.v1.ReportRuntimeRequest
-	36,  // 93: controlplane.v1.WorkerControlPlane.ReportOutcomes:input_type -> controlplane.v1.OutcomeBatch
-	39,  // 94: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:input_type -> controlplane.v1.AcknowledgeDrainRequest
-	41,  // 95: controlplane.v1.CheckerControlPlane.RegisterChecker:input_type -> controlplane.v1.RegisterCheckerRequest
-	44,  // 96: controlplane.v1.CheckerControlPlane.StreamCheckTasks:input_type -> controlplane.v1.StreamCheckTasksRequest
-	46,  // 97: controlplane.v1.CheckerControlPlane.ReportObservations:input_type -> controlplane.v1.ReportObservationsRequest
-	50,  // 98: controlplane.v1.PoolAdmin.PublishConfig:input_type -> controlplane.v1.PublishConfigRequest
-	52,  // 99: controlplane.v1.PoolAdmin.GetConfig:input_type -> controlplane.v1.GetConfigRequest
-	55,  // 100: controlplane.v1.PoolAdmin.SetUpstreamEnabled:input_type -> controlplane.v1.SetUpstreamEnabledRequest
-	56,  // 101: controlplane.v1.PoolAdmin.SetRouting:input_type -> controlplane.v1.SetRoutingRequest
-	57,  // 102: controlplane.v1.PoolAdmin.ImportProxies:input_type -> controlplane.v1.ImportProxiesRequest
-	59,  // 103: controlplane.v1.PoolAdmin.ListProxies:input_type -> controlplane.v1.ListProxiesRequest
-	64,  // 104: controlplane.v1.PoolAdmin.ListWorkers:input_type -> controlplane.v1.ListWorkersRequest
-	67,  // 105: controlplane.v1.PoolAdmin.BeginDrain:input_type -> controlplane.v1.BeginDrainRequest
-	63,  // 106: controlplane.v1.PoolAdmin.UpdateProxy:input_type -> controlplane.v1.UpdateProxyRequest
-	69,  // 107: controlplane.v1.PoolAdmin.Extract:input_type -> controlplane.v1.ExtractRequest
-	72,  // 108: controlplane.v1.PoolAdmin.GetAvailability:input_type -> controlplane.v1.GetAvailabilityRequest
-	16,  // 109: controlplane.v1.WorkerControlPlane.RegisterWorker:output_type -> controlplane.v1.RegisterWorkerResponse
-	18,  // 110: controlplane.v1.WorkerControlPlane.WatchSnapshots:output_type -> controlplane.v1.SnapshotUpdate
-	32,  // 111: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:output_type -> controlplane.v1.AcknowledgeSnapshotResponse
-	35,  // 112: controlplane.v1.WorkerControlPlane.ReportRuntime:output_type -> controlplane.v1.ReportRuntimeResponse
-	38,  // 113: controlplane.v1.WorkerControlPlane.ReportOutcomes:output_type -> controlplane.v1.ReportOutcomesResponse
-	40,  // 114: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:output_type -> controlplane.v1.AcknowledgeDrainResponse
-	43,  // 115: controlplane.v1.CheckerControlPlane.RegisterChecker:output_type -> controlplane.v1.RegisterCheckerResponse
-	45,  // 116: controlplane.v1.CheckerControlPlane.StreamCheckTasks:output_type -> controlplane.v1.CheckTask
-	48,  // 117: controlplane.v1.CheckerControlPlane.ReportObservations:output_type -> controlplane.v1.ReportObservationsResponse
-	51,  // 118: controlplane.v1.PoolAdmin.PublishConfig:output_type -> controlplane.v1.PublishConfigResponse
-	53,  // 119: controlplane.v1.PoolAdmin.GetConfig:output_type -> controlplane.v1.GetConfigResponse
-	54,  // 120: controlplane.v1.PoolAdmin.SetUpstreamEnabled:output_type -> controlplane.v1.PoolRevision
-	54,  // 121: controlplane.v1.PoolAdmin.SetRouting:output_type -> controlplane.v1.PoolRevision
-	58,  // 122: controlplane.v1.PoolAdmin.ImportProxies:output_type -> controlplane.v1.ImportProxiesResponse
-	60,  // 123: controlplane.v1.PoolAdmin.ListProxies:output_type -> controlplane.v1.ListProxiesResponse
-	65,  // 124: controlplane.v1.PoolAdmin.ListWorkers:output_type -> controlplane.v1.ListWorkersResponse
-	68,  // 125: controlplane.v1.PoolAdmin.BeginDrain:output_type -> controlplane.v1.DrainTicket
-	61,  // 126: controlplane.v1.PoolAdmin.UpdateProxy:output_type -> controlplane.v1.ProxyStatus
-	70,  // 127: controlplane.v1.PoolAdmin.Extract:output_type -> controlplane.v1.ExtractResponse
-	73,  // 128: controlplane.v1.PoolAdmin.GetAvailability:output_type -> controlplane.v1.GetAvailabilityResponse
-	109, // [109:129] is the sub-list for method output_type
-	89,  // [89:109] is the sub-list for method input_type
-	89,  // [89:89] is the sub-list for extension type_name
-	89,  // [89:89] is the sub-list for extension extendee
-	0,   // [0:89] is the sub-list for field type_name
+	85,  // 60: controlplane.v1.HealthObservation.observed_at:type_name -> google.protobuf.Timestamp
+	7,   // 61: controlplane.v1.HealthObservation.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	5,   // 62: controlplane.v1.HealthObservation.site_failure:type_name -> controlplane.v1.SiteFailure
+	50,  // 63: controlplane.v1.ReportObservationsResponse.receipts:type_name -> controlplane.v1.ObservationReceipt
+	26,  // 64: controlplane.v1.SetRoutingRequest.upstreams:type_name -> controlplane.v1.UpstreamRef
+	87,  // 65: controlplane.v1.SetRoutingRequest.strategy_config:type_name -> google.protobuf.Struct
+	84,  // 66: controlplane.v1.ImportProxiesRequest.ttl:type_name -> google.protobuf.Duration
+	62,  // 67: controlplane.v1.ListProxiesResponse.proxies:type_name -> controlplane.v1.ProxyStatus
+	29,  // 68: controlplane.v1.ProxyStatus.proxy:type_name -> controlplane.v1.Proxy
+	12,  // 69: controlplane.v1.ProxyStatus.state:type_name -> controlplane.v1.ProxyStatus.State
+	85,  // 70: controlplane.v1.ProxyStatus.last_checked_at:type_name -> google.protobuf.Timestamp
+	63,  // 71: controlplane.v1.ProxyStatus.avoided:type_name -> controlplane.v1.Avoidance
+	13,  // 72: controlplane.v1.Avoidance.kind:type_name -> controlplane.v1.Avoidance.Kind
+	85,  // 73: controlplane.v1.Avoidance.until:type_name -> google.protobuf.Timestamp
+	14,  // 74: controlplane.v1.UpdateProxyRequest.action:type_name -> controlplane.v1.UpdateProxyRequest.Action
+	67,  // 75: controlplane.v1.ListWorkersResponse.workers:type_name -> controlplane.v1.WorkerStatus
+	85,  // 76: controlplane.v1.WorkerStatus.session_expires_at:type_name -> google.protobuf.Timestamp
+	15,  // 77: controlplane.v1.DrainTicket.state:type_name -> controlplane.v1.DrainTicket.State
+	7,   // 78: controlplane.v1.ExtractRequest.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	84,  // 79: controlplane.v1.ExtractRequest.min_remaining:type_name -> google.protobuf.Duration
+	79,  // 80: controlplane.v1.ExtractRequest.labels:type_name -> controlplane.v1.ExtractRequest.LabelsEntry
+	72,  // 81: controlplane.v1.ExtractResponse.proxies:type_name -> controlplane.v1.ExtractedProxy
+	29,  // 82: controlplane.v1.ExtractedProxy.proxy:type_name -> controlplane.v1.Proxy
+	31,  // 83: controlplane.v1.ExtractedProxy.credential:type_name -> controlplane.v1.Credential
+	75,  // 84: controlplane.v1.GetAvailabilityResponse.upstreams:type_name -> controlplane.v1.UpstreamAvailability
+	80,  // 85: controlplane.v1.UpstreamAvailability.by_state:type_name -> controlplane.v1.UpstreamAvailability.ByStateEntry
+	76,  // 86: controlplane.v1.UpstreamAvailability.source:type_name -> controlplane.v1.SourceStatus
+	81,  // 87: controlplane.v1.UpstreamAvailability.excluded:type_name -> controlplane.v1.UpstreamAvailability.ExcludedEntry
+	82,  // 88: controlplane.v1.UpstreamAvailability.banned_by_site:type_name -> controlplane.v1.UpstreamAvailability.BannedBySiteEntry
+	83,  // 89: controlplane.v1.UpstreamAvailability.denied_by_site:type_name -> controlplane.v1.UpstreamAvailability.DeniedBySiteEntry
+	85,  // 90: controlplane.v1.SourceStatus.read_at:type_name -> google.protobuf.Timestamp
+	16,  // 91: controlplane.v1.WorkerControlPlane.RegisterWorker:input_type -> controlplane.v1.RegisterWorkerRequest
+	18,  // 92: controlplane.v1.WorkerControlPlane.WatchSnapshots:input_type -> controlplane.v1.WatchSnapshotsRequest
+	32,  // 93: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:input_type -> controlplane.v1.AcknowledgeSnapshotRequest
+	34,  // 94: controlplane.v1.WorkerControlPlane.ReportRuntime:input_type -> controlplane.v1.ReportRuntimeRequest
+	37,  // 95: controlplane.v1.WorkerControlPlane.ReportOutcomes:input_type -> controlplane.v1.OutcomeBatch
+	40,  // 96: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:input_type -> controlplane.v1.AcknowledgeDrainRequest
+	42,  // 97: controlplane.v1.CheckerControlPlane.RegisterChecker:input_type -> controlplane.v1.RegisterCheckerRequest
+	45,  // 98: controlplane.v1.CheckerControlPlane.StreamCheckTasks:input_type -> controlplane.v1.StreamCheckTasksRequest
+	47,  // 99: controlplane.v1.CheckerControlPlane.ReportObservations:input_type -> controlplane.v1.ReportObservationsRequest
+	51,  // 100: controlplane.v1.PoolAdmin.PublishConfig:input_type -> controlplane.v1.PublishConfigRequest
+	53,  // 101: controlplane.v1.PoolAdmin.GetConfig:input_type -> controlplane.v1.GetConfigRequest
+	56,  // 102: controlplane.v1.PoolAdmin.SetUpstreamEnabled:input_type -> controlplane.v1.SetUpstreamEnabledRequest
+	57,  // 103: controlplane.v1.PoolAdmin.SetRouting:input_type -> controlplane.v1.SetRoutingRequest
+	58,  // 104: controlplane.v1.PoolAdmin.ImportProxies:input_type -> controlplane.v1.ImportProxiesRequest
+	60,  // 105: controlplane.v1.PoolAdmin.ListProxies:input_type -> controlplane.v1.ListProxiesRequest
+	65,  // 106: controlplane.v1.PoolAdmin.ListWorkers:input_type -> controlplane.v1.ListWorkersRequest
+	68,  // 107: controlplane.v1.PoolAdmin.BeginDrain:input_type -> controlplane.v1.BeginDrainRequest
+	64,  // 108: controlplane.v1.PoolAdmin.UpdateProxy:input_type -> controlplane.v1.UpdateProxyRequest
+	70,  // 109: controlplane.v1.PoolAdmin.Extract:input_type -> controlplane.v1.ExtractRequest
+	73,  // 110: controlplane.v1.PoolAdmin.GetAvailability:input_type -> controlplane.v1.GetAvailabilityRequest
+	17,  // 111: controlplane.v1.WorkerControlPlane.RegisterWorker:output_type -> controlplane.v1.RegisterWorkerResponse
+	19,  // 112: controlplane.v1.WorkerControlPlane.WatchSnapshots:output_type -> controlplane.v1.SnapshotUpdate
+	33,  // 113: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:output_type -> controlplane.v1.AcknowledgeSnapshotResponse
+	36,  // 114: controlplane.v1.WorkerControlPlane.ReportRuntime:output_type -> controlplane.v1.ReportRuntimeResponse
+	39,  // 115: controlplane.v1.WorkerControlPlane.ReportOutcomes:output_type -> controlplane.v1.ReportOutcomesResponse
+	41,  // 116: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:output_type -> controlplane.v1.AcknowledgeDrainResponse
+	44,  // 117: controlplane.v1.CheckerControlPlane.RegisterChecker:output_type -> controlplane.v1.RegisterCheckerResponse
+	46,  // 118: controlplane.v1.CheckerControlPlane.StreamCheckTasks:output_type -> controlplane.v1.CheckTask
+	49,  // 119: controlplane.v1.CheckerControlPlane.ReportObservations:output_type -> controlplane.v1.ReportObservationsResponse
+	52,  // 120: controlplane.v1.PoolAdmin.PublishConfig:output_type -> controlplane.v1.PublishConfigResponse
+	54,  // 121: controlplane.v1.PoolAdmin.GetConfig:output_type -> controlplane.v1.GetConfigResponse
+	55,  // 122: controlplane.v1.PoolAdmin.SetUpstreamEnabled:output_type -> controlplane.v1.PoolRevision
+	55,  // 123: controlplane.v1.PoolAdmin.SetRouting:output_type -> controlplane.v1.PoolRevision
+	59,  // 124: controlplane.v1.PoolAdmin.ImportProxies:output_type -> controlplane.v1.ImportProxiesResponse
+	61,  // 125: controlplane.v1.PoolAdmin.ListProxies:output_type -> controlplane.v1.ListProxiesResponse
+	66,  // 126: controlplane.v1.PoolAdmin.ListWorkers:output_type -> controlplane.v1.ListWorkersResponse
+	69,  // 127: controlplane.v1.PoolAdmin.BeginDrain:output_type -> controlplane.v1.DrainTicket
+	62,  // 128: controlplane.v1.PoolAdmin.UpdateProxy:output_type -> controlplane.v1.ProxyStatus
+	71,  // 129: controlplane.v1.PoolAdmin.Extract:output_type -> controlplane.v1.ExtractResponse
+	74,  // 130: controlplane.v1.PoolAdmin.GetAvailability:output_type -> controlplane.v1.GetAvailabilityResponse
+	111, // [111:131] is the sub-list for method output_type
+	91,  // [91:111] is the sub-list for method input_type
+	91,  // [91:91] is the sub-list for extension type_name
+	91,  // [91:91] is the sub-list for extension extendee
+	0,   // [0:91] is the sub-list for field type_name
 }
 
 func init() { file_controlplane_v1_controlplane_proto_init() }
@@ -6543,8 +6631,8 @@ func file_controlplane_v1_controlplane_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_controlplane_v1_controlplane_proto_rawDesc), len(file_controlplane_v1_controlplane_proto_rawDesc)),
-			NumEnums:      15,
-			NumMessages:   67,
+			NumEnums:      16,
+			NumMessages:   68,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

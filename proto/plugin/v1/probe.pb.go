@@ -159,6 +159,7 @@ type CheckReply struct {
 	Status     uint32                      `protobuf:"varint,6,opt,name=status,proto3" json:"status,omitempty"`                                                           // HTTP status; 0 = none
 	// The protocol that succeeded, if the request had proxy.protocol_hint; unset = the hint.
 	Protocol      v1.Proxy_Protocol `protobuf:"varint,7,opt,name=protocol,proto3,enum=controlplane.v1.Proxy_Protocol" json:"protocol,omitempty"`
+	SiteFailure   v1.SiteFailure    `protobuf:"varint,8,opt,name=site_failure,json=siteFailure,proto3,enum=controlplane.v1.SiteFailure" json:"site_failure,omitempty"` // ignored unless an EGRESS or TARGET check failed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -242,6 +243,13 @@ func (x *CheckReply) GetProtocol() v1.Proxy_Protocol {
 	return v1.Proxy_Protocol(0)
 }
 
+func (x *CheckReply) GetSiteFailure() v1.SiteFailure {
+	if x != nil {
+		return x.SiteFailure
+	}
+	return v1.SiteFailure(0)
+}
+
 var File_plugin_v1_probe_proto protoreflect.FileDescriptor
 
 const file_plugin_v1_probe_proto_rawDesc = "" +
@@ -265,7 +273,7 @@ const file_plugin_v1_probe_proto_rawDesc = "" +
 	"\x06labels\x18\v \x03(\v2#.plugin.v1.CheckRequest.LabelsEntryR\x06labels\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcc\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8d\x03\n" +
 	"\n" +
 	"CheckReply\x12A\n" +
 	"\x06result\x18\x01 \x01(\x0e2).controlplane.v1.HealthObservation.ResultR\x06result\x123\n" +
@@ -275,7 +283,8 @@ const file_plugin_v1_probe_proto_rawDesc = "" +
 	"\x06detail\x18\x04 \x01(\tR\x06detail\x12\x1b\n" +
 	"\tegress_ip\x18\x05 \x01(\tR\begressIp\x12\x16\n" +
 	"\x06status\x18\x06 \x01(\rR\x06status\x12;\n" +
-	"\bprotocol\x18\a \x01(\x0e2\x1f.controlplane.v1.Proxy.ProtocolR\bprotocol2@\n" +
+	"\bprotocol\x18\a \x01(\x0e2\x1f.controlplane.v1.Proxy.ProtocolR\bprotocol\x12?\n" +
+	"\fsite_failure\x18\b \x01(\x0e2\x1c.controlplane.v1.SiteFailureR\vsiteFailure2@\n" +
 	"\x05Probe\x127\n" +
 	"\x05Check\x12\x17.plugin.v1.CheckRequest\x1a\x15.plugin.v1.CheckReplyB\x9b\x01\n" +
 	"\rcom.plugin.v1B\n" +
@@ -306,6 +315,7 @@ var file_plugin_v1_probe_proto_goTypes = []any{
 	(v1.HealthObservation_Result)(0), // 7: controlplane.v1.HealthObservation.Result
 	(v1.ErrorClass)(0),               // 8: controlplane.v1.ErrorClass
 	(v1.Proxy_Protocol)(0),           // 9: controlplane.v1.Proxy.Protocol
+	(v1.SiteFailure)(0),              // 10: controlplane.v1.SiteFailure
 }
 var file_plugin_v1_probe_proto_depIdxs = []int32{
 	3,  // 0: plugin.v1.CheckRequest.proxy:type_name -> controlplane.v1.Proxy
@@ -317,13 +327,14 @@ var file_plugin_v1_probe_proto_depIdxs = []int32{
 	6,  // 6: plugin.v1.CheckReply.latency:type_name -> google.protobuf.Duration
 	8,  // 7: plugin.v1.CheckReply.error_class:type_name -> controlplane.v1.ErrorClass
 	9,  // 8: plugin.v1.CheckReply.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	0,  // 9: plugin.v1.Probe.Check:input_type -> plugin.v1.CheckRequest
-	1,  // 10: plugin.v1.Probe.Check:output_type -> plugin.v1.CheckReply
-	10, // [10:11] is the sub-list for method output_type
-	9,  // [9:10] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	10, // 9: plugin.v1.CheckReply.site_failure:type_name -> controlplane.v1.SiteFailure
+	0,  // 10: plugin.v1.Probe.Check:input_type -> plugin.v1.CheckRequest
+	1,  // 11: plugin.v1.Probe.Check:output_type -> plugin.v1.CheckReply
+	11, // [11:12] is the sub-list for method output_type
+	10, // [10:11] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_plugin_v1_probe_proto_init() }

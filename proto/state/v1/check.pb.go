@@ -341,6 +341,7 @@ type CheckHealth struct {
 	OutMs           int64                  `protobuf:"varint,8,opt,name=out_ms,json=outMs,proto3" json:"out_ms,omitempty"`
 	PassedElsewhere bool                   `protobuf:"varint,9,opt,name=passed_elsewhere,json=passedElsewhere,proto3" json:"passed_elsewhere,omitempty"` // another proxy reached the URL during this run of failures
 	AuthFailed      bool                   `protobuf:"varint,10,opt,name=auth_failed,json=authFailed,proto3" json:"auth_failed,omitempty"`               // the newest observation that counted was a proxy authentication error
+	ProxyFailures   uint32                 `protobuf:"varint,11,opt,name=proxy_failures,json=proxyFailures,proto3" json:"proxy_failures,omitempty"`      // of a URL check: the newest failures in a row that were no site failures
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -443,6 +444,13 @@ func (x *CheckHealth) GetAuthFailed() bool {
 		return x.AuthFailed
 	}
 	return false
+}
+
+func (x *CheckHealth) GetProxyFailures() uint32 {
+	if x != nil {
+		return x.ProxyFailures
+	}
+	return 0
 }
 
 // The newest observation, conclusive or not, for people.
@@ -740,6 +748,7 @@ type ProxyHealth struct {
 	Unadmitted     bool            `protobuf:"varint,7,opt,name=unadmitted,proto3" json:"unadmitted,omitempty"`                                 // it has never been AVAILABLE
 	NoHandshake    bool            `protobuf:"varint,8,opt,name=no_handshake,json=noHandshake,proto3" json:"no_handshake,omitempty"`            // it has never passed BASIC, so TARGET checks determine its state
 	AuthFailed     bool            `protobuf:"varint,9,opt,name=auth_failed,json=authFailed,proto3" json:"auth_failed,omitempty"`               // see ProxyStatus.auth_failed
+	FailedTraffic  bool            `protobuf:"varint,10,opt,name=failed_traffic,json=failedTraffic,proto3" json:"failed_traffic,omitempty"`     // a gateway connected to it, ejected it for failed requests and has not restored it
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -837,12 +846,20 @@ func (x *ProxyHealth) GetAuthFailed() bool {
 	return false
 }
 
+func (x *ProxyHealth) GetFailedTraffic() bool {
+	if x != nil {
+		return x.FailedTraffic
+	}
+	return false
+}
+
 type DeniedTarget struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Routing       string                 `protobuf:"bytes,1,opt,name=routing,proto3" json:"routing,omitempty"`
+	Routing       string                 `protobuf:"bytes,1,opt,name=routing,proto3" json:"routing,omitempty"` // empty for the EGRESS check
 	Url           string                 `protobuf:"bytes,2,opt,name=url,proto3" json:"url,omitempty"`
-	Pending       bool                   `protobuf:"varint,3,opt,name=pending,proto3" json:"pending,omitempty"` // the proxy has never passed this check; one success is enough
-	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`    // the failure that excluded it; empty before the first check
+	Pending       bool                   `protobuf:"varint,3,opt,name=pending,proto3" json:"pending,omitempty"`                                                             // the proxy has never passed this check; one success is enough
+	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`                                                                // the failure that excluded it; empty before the first check
+	SiteFailure   v1.SiteFailure         `protobuf:"varint,5,opt,name=site_failure,json=siteFailure,proto3,enum=controlplane.v1.SiteFailure" json:"site_failure,omitempty"` // set once the failures are confirmed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -903,6 +920,13 @@ func (x *DeniedTarget) GetReason() string {
 		return x.Reason
 	}
 	return ""
+}
+
+func (x *DeniedTarget) GetSiteFailure() v1.SiteFailure {
+	if x != nil {
+		return x.SiteFailure
+	}
+	return v1.SiteFailure(0)
 }
 
 // checker/<id>: a checker that is there. Index checker, score end in ms. Index
@@ -1062,7 +1086,7 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"\x04seen\x18\x10 \x01(\v2\x13.state.v1.CheckSeenR\x04seen\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb9\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe0\x02\n" +
 	"\vCheckHealth\x12/\n" +
 	"\x06health\x18\x01 \x01(\x0e2\x17.controlplane.v1.HealthR\x06health\x12\x1a\n" +
 	"\bfailures\x18\x02 \x01(\rR\bfailures\x12\x1c\n" +
@@ -1076,7 +1100,8 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"\x10passed_elsewhere\x18\t \x01(\bR\x0fpassedElsewhere\x12\x1f\n" +
 	"\vauth_failed\x18\n" +
 	" \x01(\bR\n" +
-	"authFailed\"\xa7\x02\n" +
+	"authFailed\x12%\n" +
+	"\x0eproxy_failures\x18\v \x01(\rR\rproxyFailures\"\xa7\x02\n" +
 	"\tCheckSeen\x12A\n" +
 	"\x06result\x18\x01 \x01(\x0e2).controlplane.v1.HealthObservation.ResultR\x06result\x12<\n" +
 	"\verror_class\x18\x02 \x01(\x0e2\x1b.controlplane.v1.ErrorClassR\n" +
@@ -1106,7 +1131,7 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"\x12repeat_accepted_ms\x18\x02 \x03(\v2(.state.v1.CheckCap.RepeatAcceptedMsEntryR\x10repeatAcceptedMs\x1aC\n" +
 	"\x15RepeatAcceptedMsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xc9\x02\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xf0\x02\n" +
 	"\vProxyHealth\x12\x1d\n" +
 	"\n" +
 	"basic_good\x18\x01 \x01(\rR\tbasicGood\x12\x1f\n" +
@@ -1123,12 +1148,15 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"unadmitted\x12!\n" +
 	"\fno_handshake\x18\b \x01(\bR\vnoHandshake\x12\x1f\n" +
 	"\vauth_failed\x18\t \x01(\bR\n" +
-	"authFailed\"l\n" +
+	"authFailed\x12%\n" +
+	"\x0efailed_traffic\x18\n" +
+	" \x01(\bR\rfailedTraffic\"\xad\x01\n" +
 	"\fDeniedTarget\x12\x18\n" +
 	"\arouting\x18\x01 \x01(\tR\arouting\x12\x10\n" +
 	"\x03url\x18\x02 \x01(\tR\x03url\x12\x18\n" +
 	"\apending\x18\x03 \x01(\bR\apending\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xa4\x02\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\x12?\n" +
+	"\fsite_failure\x18\x05 \x01(\x0e2\x1c.controlplane.v1.SiteFailureR\vsiteFailure\"\xa4\x02\n" +
 	"\aChecker\x12\x19\n" +
 	"\buntil_ms\x18\x01 \x01(\x03R\auntilMs\x12\x16\n" +
 	"\x06probes\x18\x02 \x03(\tR\x06probes\x12\x1d\n" +
@@ -1175,6 +1203,7 @@ var file_state_v1_check_proto_goTypes = []any{
 	(v1.Health)(0),                   // 13: controlplane.v1.Health
 	(v1.HealthObservation_Result)(0), // 14: controlplane.v1.HealthObservation.Result
 	(v1.ErrorClass)(0),               // 15: controlplane.v1.ErrorClass
+	(v1.SiteFailure)(0),              // 16: controlplane.v1.SiteFailure
 }
 var file_state_v1_check_proto_depIdxs = []int32{
 	9,  // 0: state.v1.Check.labels:type_name -> state.v1.Check.LabelsEntry
@@ -1187,13 +1216,14 @@ var file_state_v1_check_proto_depIdxs = []int32{
 	10, // 7: state.v1.CheckGroup.lanes:type_name -> state.v1.CheckGroup.LanesEntry
 	11, // 8: state.v1.CheckCap.repeat_accepted_ms:type_name -> state.v1.CheckCap.RepeatAcceptedMsEntry
 	7,  // 9: state.v1.ProxyHealth.denied:type_name -> state.v1.DeniedTarget
-	12, // 10: state.v1.Checker.levels:type_name -> controlplane.v1.CheckLevel
-	4,  // 11: state.v1.CheckGroup.LanesEntry.value:type_name -> state.v1.CheckLane
-	12, // [12:12] is the sub-list for method output_type
-	12, // [12:12] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	16, // 10: state.v1.DeniedTarget.site_failure:type_name -> controlplane.v1.SiteFailure
+	12, // 11: state.v1.Checker.levels:type_name -> controlplane.v1.CheckLevel
+	4,  // 12: state.v1.CheckGroup.LanesEntry.value:type_name -> state.v1.CheckLane
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_check_proto_init() }

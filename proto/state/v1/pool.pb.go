@@ -232,6 +232,8 @@ type ProxyState struct {
 	State     v1.ProxyStatus_State   `protobuf:"varint,9,opt,name=state,proto3,enum=controlplane.v1.ProxyStatus_State" json:"state,omitempty"`
 	// Health, as the checks have it.
 	DeniedRoutings []string `protobuf:"bytes,10,rep,name=denied_routings,json=deniedRoutings,proto3" json:"denied_routings,omitempty"`
+	DeniedSites    []string `protobuf:"bytes,40,rep,name=denied_sites,json=deniedSites,proto3" json:"denied_sites,omitempty"`          // see controlplane.v1.Proxy
+	ReachesNoSite  bool     `protobuf:"varint,41,opt,name=reaches_no_site,json=reachesNoSite,proto3" json:"reaches_no_site,omitempty"` // every URL check finds its site unreachable, so it is not extracted
 	EgressIp       string   `protobuf:"bytes,11,opt,name=egress_ip,json=egressIp,proto3" json:"egress_ip,omitempty"`
 	CheckedMs      int64    `protobuf:"varint,12,opt,name=checked_ms,json=checkedMs,proto3" json:"checked_ms,omitempty"`
 	LastError      string   `protobuf:"bytes,13,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
@@ -359,6 +361,20 @@ func (x *ProxyState) GetDeniedRoutings() []string {
 		return x.DeniedRoutings
 	}
 	return nil
+}
+
+func (x *ProxyState) GetDeniedSites() []string {
+	if x != nil {
+		return x.DeniedSites
+	}
+	return nil
+}
+
+func (x *ProxyState) GetReachesNoSite() bool {
+	if x != nil {
+		return x.ReachesNoSite
+	}
+	return false
 }
 
 func (x *ProxyState) GetEgressIp() string {
@@ -631,6 +647,7 @@ type WorkerSnapshots struct {
 	Issued         []*SnapshotReference   `protobuf:"bytes,6,rep,name=issued,proto3" json:"issued,omitempty"`                                        // by version
 	Accepted       *SnapshotReference     `protobuf:"bytes,7,opt,name=accepted,proto3" json:"accepted,omitempty"`                                    // highest that was acknowledged
 	RefusedVersion uint64                 `protobuf:"varint,8,opt,name=refused_version,json=refusedVersion,proto3" json:"refused_version,omitempty"` // highest that was refused; shut while accepted is not above it
+	AcceptSites    bool                   `protobuf:"varint,9,opt,name=accept_sites,json=acceptSites,proto3" json:"accept_sites,omitempty"`          // of the stream
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -719,6 +736,13 @@ func (x *WorkerSnapshots) GetRefusedVersion() uint64 {
 		return x.RefusedVersion
 	}
 	return 0
+}
+
+func (x *WorkerSnapshots) GetAcceptSites() bool {
+	if x != nil {
+		return x.AcceptSites
+	}
+	return false
 }
 
 type SnapshotReference struct {
@@ -1620,7 +1644,7 @@ const file_state_v1_pool_proto_rawDesc = "" +
 	"\bstrategy\x18\x03 \x01(\tR\bstrategy\x12@\n" +
 	"\x0fstrategy_config\x18\x04 \x01(\v2\x17.google.protobuf.StructR\x0estrategyConfig\"4\n" +
 	"\tPoolEpoch\x12'\n" +
-	"\x0fownership_epoch\x18\x01 \x01(\x04R\x0eownershipEpoch\"\x98\t\n" +
+	"\x0fownership_epoch\x18\x01 \x01(\x04R\x0eownershipEpoch\"\xe3\t\n" +
 	"\n" +
 	"ProxyState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
@@ -1635,7 +1659,9 @@ const file_state_v1_pool_proto_rawDesc = "" +
 	"\tusable_ms\x18\b \x01(\x03R\busableMs\x128\n" +
 	"\x05state\x18\t \x01(\x0e2\".controlplane.v1.ProxyStatus.StateR\x05state\x12'\n" +
 	"\x0fdenied_routings\x18\n" +
-	" \x03(\tR\x0edeniedRoutings\x12\x1b\n" +
+	" \x03(\tR\x0edeniedRoutings\x12!\n" +
+	"\fdenied_sites\x18( \x03(\tR\vdeniedSites\x12&\n" +
+	"\x0freaches_no_site\x18) \x01(\bR\rreachesNoSite\x12\x1b\n" +
 	"\tegress_ip\x18\v \x01(\tR\begressIp\x12\x1d\n" +
 	"\n" +
 	"checked_ms\x18\f \x01(\x03R\tcheckedMs\x12\x1d\n" +
@@ -1677,7 +1703,7 @@ const file_state_v1_pool_proto_rawDesc = "" +
 	"\x10protocol_version\x18\b \x01(\rR\x0fprotocolVersion\x12\x17\n" +
 	"\adead_ms\x18\t \x01(\x03R\x06deadMs\x12#\n" +
 	"\raccept_socks4\x18\n" +
-	" \x01(\bR\facceptSocks4\"\xc4\x02\n" +
+	" \x01(\bR\facceptSocks4\"\xe7\x02\n" +
 	"\x0fWorkerSnapshots\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x01 \x01(\tR\tsessionId\x12\x1b\n" +
@@ -1687,7 +1713,8 @@ const file_state_v1_pool_proto_rawDesc = "" +
 	"\tissued_ms\x18\x05 \x01(\x03R\bissuedMs\x123\n" +
 	"\x06issued\x18\x06 \x03(\v2\x1b.state.v1.SnapshotReferenceR\x06issued\x127\n" +
 	"\baccepted\x18\a \x01(\v2\x1b.state.v1.SnapshotReferenceR\baccepted\x12'\n" +
-	"\x0frefused_version\x18\b \x01(\x04R\x0erefusedVersion\"\x8d\x01\n" +
+	"\x0frefused_version\x18\b \x01(\x04R\x0erefusedVersion\x12!\n" +
+	"\faccept_sites\x18\t \x01(\bR\vacceptSites\"\x8d\x01\n" +
 	"\x11SnapshotReference\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12'\n" +
 	"\x0fownership_epoch\x18\x02 \x01(\x04R\x0eownershipEpoch\x12\x1a\n" +

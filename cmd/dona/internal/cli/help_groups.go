@@ -114,7 +114,7 @@ var flagGroups = map[string][]helpGroup{
 	"dona pool serve": {
 		{"Clients", "listen tls-cert tls-key socks-listen auth allow-anonymous allow-ports"},
 		proxyCheckFlags,
-		{"Rotation", "strategy strategy-config sessions rotate-every no-reuse retries capacity ban-status ban-duration ban-scope"},
+		{"Rotation", "strategy strategy-config sessions rotate-every no-reuse retries capacity per-site ban-status ban-duration ban-scope"},
 		proxyListFlags, proxyDialFlags,
 		{"Operation", "interval check-interval admin-listen access-log print-config"},
 	},

@@ -37,7 +37,7 @@ type Options struct {
 
 	Listen, SOCKSListen, AdminListen, Auth, AccessLog string
 	Anonymous, AllowPrivate, NoSessions               bool
-	TLSCert, TLSKey, BanScope                         string
+	TLSCert, TLSKey, BanScope, PerSite                string
 	Ports, BanStatuses                                []string
 	BanDuration, ProxyTimeout                         time.Duration
 	Capacity                                          uint32
@@ -117,7 +117,7 @@ func (s *Setup) configurePool(o Options) error {
 	// Unlike a pool file, this waits and allows all ports: it has one user, whose client has no other
 	// gateway to try, and it listens on loopback unless that user opens it.
 	routing := withoutZeros(mapping{
-		"name": routingName, "upstreams": []mapping{{"name": upstreamName}}, "onUnavailable": "wait", "strategy": o.Strategy,
+		"name": routingName, "upstreams": []mapping{{"name": upstreamName}}, "onUnavailable": "wait", "strategy": o.Strategy, "perSite": o.PerSite,
 		"targetPolicy": mapping{"allowPrivate": o.AllowPrivate, "allowPorts": items(o.Ports)},
 	})
 	if o.StrategyConfig != "" {
@@ -151,11 +151,11 @@ func (s *Setup) configurePool(o Options) error {
 		}
 		s.hostArgs = append(s.hostArgs, "--check-interval", o.CheckInterval.String())
 	}
+	ban := withoutZeros(mapping{"duration": o.BanDuration})
 	if len(o.BanStatuses) > 0 {
-		routing["ban"] = withoutZeros(mapping{"statuses": items(o.BanStatuses), "duration": o.BanDuration})
-	} else if o.BanDuration != 0 {
-		return errors.New("--ban-duration requires --ban-status")
+		ban["statuses"] = items(o.BanStatuses)
 	}
+	routing["ban"] = ban
 	text, err := yaml.Marshal(mapping{"cluster": mapping{"id": "default"}, "upstreams": []mapping{upstream}, "routings": []mapping{routing}})
 	if err != nil {
 		return err
@@ -214,6 +214,7 @@ func flagError(err error) error {
 		"source.interval": "--interval", "source.template": "--template", "source.headers": "--header",
 		"ban.statuses": "--ban-status", "ban.duration": "--ban-duration", "targetPolicy": "--allow-ports", "check.targets[0].url": "--check-url",
 		"check.targets[0].expectBody": "--check-body", "check.targets[0].interval": "--check-interval", "strategy": "--strategy", "stickiness": "--rotate-every",
+		"perSite": "--per-site",
 	} {
 		if strings.HasPrefix(key, prefix) {
 			return fmt.Errorf("%s %s", flag, p.Text)
