@@ -10,13 +10,14 @@ import (
 )
 
 // checkLabels rejects a request whose labels select no proxy, unless it may wait for one.
+// A ban report is routed without its labels.
 func (c *client) checkLabels(routing *worker.Routing) *refusal {
-	if len(c.labels) == 0 {
+	if routing.Whole() == routing {
 		return nil
 	}
 	waits := routing.OnUnavailable == controlplanev1.OnUnavailable_ON_UNAVAILABLE_WAIT
 	switch {
-	case routing.UnknownLabels, routing.Whole() == routing:
+	case routing.UnknownLabels:
 		why := fmt.Sprintf("this gateway knows no proxy with %s in routing %s; check the labels in the username", c.describeLabels(), routing.Name)
 		return &refusal{status: http.StatusMisdirectedRequest, token: "destination_not_found", why: why}
 	case routing.Empty() && !routing.AllDenied && !waits:

@@ -175,6 +175,21 @@ func TestUsernamesSelectLabels(t *testing.T) {
 	}
 }
 
+func TestBanReportKeepsTheCountry(t *testing.T) {
+	systest.Long(t)
+	const user = "al-country-de-session-1"
+	w := startWorld(t, direct, "al")
+	banned := w.visit("CONNECT", user)
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, Proxy: http.ProxyURL(w.url(url.UserPassword(user, "pw")))}}
+	resp, err := client.Post("http://dodona.invalid/ban?url=https://shop.example", "", nil)
+	systest.Must(t, err)
+	systest.Must(t, resp.Body.Close())
+	want := map[string]string{"de1": "de2", "de2": "de1"}[banned]
+	if got := w.used("CONNECT", user); resp.StatusCode != http.StatusOK || got != want {
+		t.Errorf("the report of %s got %s, and then the session used %s", banned, resp.Status, got)
+	}
+}
+
 func TestCountryThatFails(t *testing.T) {
 	w := startWorld(t, direct)
 	users := []string{"al-country-de", "al-country-de-session-1"}
