@@ -74,6 +74,7 @@ func (h *Host) wire() error {
 		Strategy: p.strategies.Validate, Probe: probes.ValidateIfInstalled, Checks: &checks, CheckInterval: c.CheckInterval, CheckTimeout: c.CheckTimeout,
 		MaxCounters: c.ControlPlane.MaxRuntimeCounters, Logger: h.log.Named("pool"), Registerer: h.metrics,
 	})
+	p.pool.Totals().HideNames = !c.PoolStoreNames
 	if supplier.Supplier, err = h.newSupplier(p.pool); err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/dodona-project/dodona/cmd/internal/startup"
+	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/accesslog"
 	"github.com/dodona-project/dodona/sdk/worker"
 )
 
@@ -49,7 +50,8 @@ var (
 	descProxies     = describe("proxies", "Usable proxies in the snapshot.")
 	descSnapshot    = describe("snapshot_version", "Current snapshot version, or 0.")
 	descState       = describe("state", "1 for the current worker state.", "state")
-	descRequests    = describe("requests_total", "Requests received.")
+	descRequests    = describe("requests_total", "Request heads received, including login challenges and ban reports.")
+	descFinished    = describe("finished_requests_total", "Finished requests and tunnels, as in the access log: served, rejected, refused or failed.", "result")
 	descAnswers     = describe("answers_total", "Responses; tunnels count as 200, own = gateway-generated.", "code", "own")
 	descRetried     = describe("retries_total", "Retries through another proxy.")
 	descReplayed    = describe("replays_total", "Requests resent because a pooled connection had closed.")
@@ -72,7 +74,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (m metrics) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descConnections, descTunnels, descWaiting, descInUse, descProxies, descSnapshot, descState, descRequests, descAnswers, descRetried, descReplayed, descEjected, descEjections, descEvicted, descHandshakes, descExpiry, descLogDropped, descDirect, descReused, descPanics, descBytes, descAllBytes, descReported, descDropped, descSessions, descRefused} {
+	for _, d := range []*prometheus.Desc{descConnections, descTunnels, descWaiting, descInUse, descProxies, descSnapshot, descState, descRequests, descFinished, descAnswers, descRetried, descReplayed, descEjected, descEjections, descEvicted, descHandshakes, descExpiry, descLogDropped, descDirect, descReused, descPanics, descBytes, descAllBytes, descReported, descDropped, descSessions, descRefused} {
 		to <- d
 	}
 }
@@ -104,6 +106,11 @@ func (m metrics) Collect(to chan<- prometheus.Metric) {
 		gauge(descState, v, each.String())
 	}
 	counter(descRequests, float64(s.Requests.Load()))
+	finished := m.worker.Requests()
+	counter(descFinished, float64(finished.Served), string(accesslog.Served))
+	counter(descFinished, float64(finished.Rejected), string(accesslog.Rejected))
+	counter(descFinished, float64(finished.Refused), string(accesslog.Refused))
+	counter(descFinished, float64(finished.Failed), string(accesslog.Failed))
 	for code := range s.Led {
 		if n := s.Led[code].Load(); n > 0 {
 			counter(descAnswers, float64(n), strconv.Itoa(code), "false")

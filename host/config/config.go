@@ -89,6 +89,8 @@ type Config struct {
 	PoolSecrets string // directory of credentials; empty = none
 	PoolTokens  string // file of who may extract over HTTP; empty = only who has an identity
 
+	PoolStoreNames bool // of sites and clients, in the traffic totals and bans
+
 	PluginKeysFile string
 	PluginKeys     []ed25519.PublicKey // from PluginKeysFile; none turns cluster plugins off
 
@@ -340,6 +342,9 @@ func Settings() []Setting {
 		{Key: "pool.secrets_dir", Flag: "pool-secrets-dir", Default: "", path: true,
 			Help: "root directory for secretRef file:NAME credentials (mode 0600); only env:NAME works if unset",
 			set:  text(func(c *Config) *string { return &c.PoolSecrets })},
+		{Key: "pool.store_names", Flag: "pool-store-names", Default: "true", Bool: true,
+			Help: "keep the names of sites and clients in a pool's traffic totals, bans and metrics; set it alike on every host",
+			set:  boolean(func(c *Config) *bool { return &c.PoolStoreNames })},
 		{Key: "pool.tokens_file", Flag: "pool-tokens-file", Default: "", path: true,
 			Help: "file (mode 0600) with a name:sha256 line per bearer token for HTTP extraction; reloaded on change",
 			set:  text(func(c *Config) *string { return &c.PoolTokens })},

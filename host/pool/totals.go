@@ -11,12 +11,14 @@ import (
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/totals"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/process/backoff"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 const (
 	expireTotalsEvery = 10 * time.Minute
+	retryExpiryAfter  = 10 * time.Second
 	maxBanningSites   = 10 // in an upstream's availability
 )
 
@@ -26,12 +28,11 @@ func (p *Pool) Totals() *totals.Totals { return p.totals }
 
 // expireTotals deletes old totals until ctx ends.
 func (p *Pool) expireTotals(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(expireTotalsEvery):
-		}
+	wait := expireTotalsEvery
+	if p.totals.HideNames { // the store may have names from before the setting
+		wait = 0
+	}
+	for backoff.Sleep(ctx, wait) == nil {
 		registered := map[string]bool{}
 		err := p.o.Store.View(ctx, func(tx store.ReadTx) error {
 			workers, err := tx.Scan(workersIndex, 0, 0, 0)
@@ -44,6 +45,10 @@ func (p *Pool) expireTotals(ctx context.Context) {
 			err = p.totals.Expire(ctx, registered)
 		}
 		p.report("delete old traffic totals", err)
+		wait = expireTotalsEvery
+		if err != nil {
+			wait = retryExpiryAfter
+		}
 	}
 }
 

@@ -53,6 +53,34 @@ type Outcome struct {
 
 	SiteBan   bool // the ban applies only to TargetHost
 	ClientBan bool // the client reported the ban, which applies only to that client
+
+	// A request that the pool did not fail is REQUEST_SERVED, with at most one of these.
+	Rejected bool // the client made a mistake, or left
+	Refused  bool // the site refused the attempt or the request, or is down
+}
+
+// RequestCounts are the requests whose end a worker has reported, by result.
+type RequestCounts struct{ Served, Rejected, Refused, Failed uint64 }
+
+func (c *RequestCounts) add(o *Outcome) {
+	switch {
+	case o.Request == controlplanev1.Outcome_REQUEST_UNSPECIFIED:
+	case o.Request == controlplanev1.Outcome_REQUEST_FAILED:
+		c.Failed++
+	case o.Rejected:
+		c.Rejected++
+	case o.Refused:
+		c.Refused++
+	default:
+		c.Served++
+	}
+}
+
+// Requests counts the requests that were passed to [Worker.Report], also if a host never got them.
+func (w *Worker) Requests() RequestCounts {
+	w.outcomes.mu.Lock()
+	defer w.outcomes.mu.Unlock()
+	return w.outcomes.requests
 }
 
 // outcomes is the queue: a ring that grows up to MaxOutcomes. The first inFlight of it are
@@ -64,6 +92,7 @@ type outcomes struct {
 	inFlight int
 	reported uint64
 	dropped  uint64
+	requests RequestCounts
 	more     chan struct{} // a batch is full
 
 	id uint64 // 0 unless requests are marked
@@ -88,6 +117,7 @@ func (w *Worker) Report(o Outcome) {
 func (q *outcomes) put(o *Outcome) (full bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	q.requests.add(o)
 	if q.n >= MaxOutcomes || o.Stage == 0 {
 		q.dropped++
 		return false
@@ -297,6 +327,7 @@ func (o *Outcome) fill(m *controlplanev1.Outcome) {
 	m.Client, m.Request, m.NoAttempt = text(o.Client, maxClient), o.Request, o.NoAttempt
 	m.BytesUp, m.BytesDown = uint64(max(o.BytesUp, 0)), uint64(max(o.BytesDown, 0))
 	m.SiteBan, m.ClientBan = o.SiteBan, o.ClientBan
+	m.Rejected, m.Refused = o.Rejected, o.Refused
 }
 
 func milliseconds(d time.Duration) uint32 {

@@ -120,14 +120,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The last gateway has disappeared without shutting down.
-      - alert: DodonaPoolRequestsFailing
+      - alert: DodonaPoolRequestsFailing # anyone can send rejected requests, so they must not dilute the ratio
         expr: >-
-          sum by (job) (rate(dona_pool_requests_total{result="failed"}[5m])) / sum by (job) (rate(dona_pool_requests_total[5m])) > 0.1
-          and sum by (job) (rate(dona_pool_requests_total[5m])) > 0.1
+          sum by (job) (rate(dona_pool_requests_total{result="failed"}[5m])) / sum by (job) (rate(dona_pool_requests_total{result!="rejected"}[5m])) > 0.1
+          and sum by (job) (rate(dona_pool_requests_total{result!="rejected"}[5m])) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: Over 10% of the requests to the gateways fail. Run dona pool traffic.
+          summary: The pool fails over 10% of its requests. Rejected and refused requests are no failures. Run dona pool traffic.
       - alert: DodonaPoolUpstreamFailing
         expr: >-
           sum by (job, upstream) (rate(dona_pool_attempts_total{result="failed"}[5m])) / sum by (job, upstream) (rate(dona_pool_attempts_total[5m])) > 0.25

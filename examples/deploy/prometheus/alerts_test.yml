@@ -107,6 +107,7 @@ tests:
       - {series: 'dona_pool_members{instance="a", kind="gateway", state="running"}', values: 2x9 1x14 0x14 2x50}
       - {series: 'dona_pool_requests_total{instance="a", upstream="acme", result="served"}', values: 0+600x90}
       - {series: 'dona_pool_requests_total{instance="b", upstream="(none)", result="failed"}', values: 0x9 0+200x29 5800x50}
+      - {series: 'dona_pool_requests_total{instance="b", upstream="(none)", result="rejected"}', values: 0+60000x90}
       - {series: 'dona_pool_attempts_total{instance="a", upstream="acme", result="ok"}', values: 0+600x90}
       - {series: 'dona_pool_attempts_total{instance="b", upstream="acme", result="failed"}', values: 0x9 0+400x29 11600x50}
       - {series: 'dona_pool_banned_proxies{instance="a", upstream="acme"}', values: 0x9 7x29 0x50}
@@ -127,6 +128,17 @@ tests:
           - {labels: '{alertname="DodonaPoolProxiesBanned", upstream="acme"}', value: 1}
           - {labels: '{alertname="DodonaPoolOutcomesDropped"}', value: 1}
       - {expr: ALERTS, eval_time: 80m, exp_samples: []}
+  - name: rejected and refused requests raise no alert
+    interval: 1m
+    input_series:
+      - {series: 'up{job="dodona"}', values: 1x60}
+      - {series: 'dona_pool_requests_total{upstream="(none)", result="rejected"}', values: 0+6000x60}
+      - {series: 'dona_pool_requests_total{upstream="acme", result="refused"}', values: 0+600x60}
+      - {series: 'dona_pool_requests_total{upstream="acme", result="failed"}', values: 0+1x60}
+      - {series: 'dona_pool_attempts_total{upstream="acme", result="refused"}', values: 0+1800x60}
+      - {series: 'dona_pool_attempts_total{upstream="acme", result="failed"}', values: 0+3x60}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 50m, exp_samples: []}
   - name: a stopped, quiet or slightly banned pool raises no alert
     interval: 1m
     input_series:

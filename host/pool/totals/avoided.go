@@ -126,7 +126,10 @@ func inEffect(entries []*statev1.AvoidedProxy, nowMs int64) []*statev1.AvoidedPr
 func lastOfEachScope(entries []*statev1.AvoidedProxy) []*statev1.AvoidedProxy {
 	last := make(map[scope]*statev1.AvoidedProxy, len(entries))
 	for _, e := range entries {
-		last[scopeOf(e)] = e
+		// Without names, the bans of all sites share a scope. A short one must not end a long one.
+		if e.Site != hidden || e.UntilMs >= last[scopeOf(e)].GetUntilMs() {
+			last[scopeOf(e)] = e
+		}
 	}
 	return slices.DeleteFunc(entries, func(e *statev1.AvoidedProxy) bool { return last[scopeOf(e)] != e })
 }

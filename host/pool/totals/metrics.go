@@ -78,9 +78,12 @@ func (m *metrics) Collect(to chan<- prometheus.Metric) {
 		to <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n), labels...)
 	}
 	for name, c := range upstreams {
-		counter(requestsDesc, c[requests]-c[failedRequests], name, "served")
+		counter(requestsDesc, c[requests]-c[rejectedRequests]-c[refusedRequests]-c[failedRequests], name, "served")
+		counter(requestsDesc, c[rejectedRequests], name, "rejected")
+		counter(requestsDesc, c[refusedRequests], name, "refused")
 		counter(requestsDesc, c[failedRequests], name, "failed")
-		counter(attemptsDesc, c[attempts]-c[failedAttempts], name, "ok")
+		counter(attemptsDesc, c[attempts]-c[refusedAttempts]-c[failedAttempts], name, "ok")
+		counter(attemptsDesc, c[refusedAttempts], name, "refused")
 		counter(attemptsDesc, c[failedAttempts], name, "failed")
 		counter(bansDesc, c[bans], name)
 		counter(bytesDesc, c[bytesUp], name, "up")

@@ -42,13 +42,13 @@ func messageFor(key string) proto.Message {
 }
 
 // Expire deletes expired and corrupt records, so that an idle pool keeps no names. The cursors of
-// registered workers stay.
+// registered workers stay. With HideNames, it also removes the names from the other records.
 func (t *Totals) Expire(ctx context.Context, registered map[string]bool) error {
 	var due []string
 	err := t.store.View(ctx, func(tx store.ReadTx) error {
 		due = nil
 		return Records(tx, func(key string, m proto.Message) {
-			if changed, _, _ := expire(tx, key, m, registered); changed { // Records has read the key
+			if changed, _, _ := t.expire(tx, key, m, registered); changed { // Records has read the key
 				due = append(due, key)
 			}
 		})
@@ -59,7 +59,7 @@ func (t *Totals) Expire(ctx context.Context, registered map[string]bool) error {
 	for _, key := range due {
 		err := t.store.Update(store.WithPriority(ctx, store.Bulk), store.Soft, func(tx store.Tx) error {
 			m := messageFor(key)
-			changed, empty, err := expire(tx, key, m, registered)
+			changed, empty, err := t.expire(tx, key, m, registered)
 			switch {
 			case err != nil || !changed:
 				return err
@@ -76,7 +76,7 @@ func (t *Totals) Expire(ctx context.Context, registered map[string]bool) error {
 }
 
 // expire loads a record into m, without its expired parts.
-func expire(tx store.ReadTx, key string, m proto.Message, registered map[string]bool) (changed, empty bool, err error) {
+func (t *Totals) expire(tx store.ReadTx, key string, m proto.Message, registered map[string]bool) (changed, empty bool, err error) {
 	version, err := store.Load(tx, key, m)
 	if errors.Is(err, store.ErrDamaged) {
 		return true, true, nil
@@ -87,11 +87,15 @@ func expire(tx store.ReadTx, key string, m proto.Message, registered map[string]
 	now, oldest := tx.Now().UnixMilli(), tx.Now().Add(-retention).UnixMilli()
 	switch m := m.(type) {
 	case *statev1.TotalsPeriod:
-		return m.StartMs < oldest, true, nil
+		if m.StartMs < oldest {
+			return true, true, nil
+		}
+		return t.HideNames && hidePeriod(m), false, nil
 	case *statev1.AvoidedProxies:
 		before := len(m.Entries)
 		m.Entries = inEffect(m.Entries, now)
-		return len(m.Entries) < before, len(m.Entries) == 0, nil
+		renamed := t.HideNames && hideAvoided(m)
+		return renamed || len(m.Entries) < before, len(m.Entries) == 0, nil
 	case *statev1.TotalsCursors:
 		before := len(m.Cursors)
 		m.Cursors = slices.DeleteFunc(m.Cursors, func(c *statev1.TotalsCursor) bool {

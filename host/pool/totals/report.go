@@ -43,6 +43,9 @@ func (t *Totals) Report(ctx context.Context, req *controlplanev1.GetTrafficReque
 	if err := refusal.Check("site", limits.Text(req.Site, maxSiteLen)); err != nil {
 		return nil, err
 	}
+	if t.HideNames && req.Site != "" {
+		return nil, refusal.Field("site", "cannot be selected, because pool.store_names is false on this host")
+	}
 	w, err := t.readWindow(ctx, req.Window == controlplanev1.GetTrafficRequest_WINDOW_DAY)
 	if err != nil {
 		return nil, err

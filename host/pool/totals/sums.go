@@ -28,7 +28,7 @@ type sums struct {
 }
 
 // sumUp adds up the batches, without the first skip[i] outcomes of each.
-func sumUp(batches []*controlplanev1.OutcomeBatch, skip []int, upstreamOf func(proxyID string) string) *sums {
+func (t *Totals) sumUp(batches []*controlplanev1.OutcomeBatch, skip []int) *sums {
 	p := scratch.Get().(*period)
 	defer scratch.Put(p)
 	defer p.reset()
@@ -43,12 +43,15 @@ func sumUp(batches []*controlplanev1.OutcomeBatch, skip []int, upstreamOf func(p
 			} else {
 				p.incomplete += c[requests]
 			}
+			if t.HideNames {
+				site, client = hide(site), hide(client)
+			}
 			changes = appendChanges(changes, o, site, client)
 			if c == (counts{}) {
 				continue
 			}
 			p.total.add(&c)
-			p.upstreams.row(rowKey{name: upstreamOf(o.ProxyId)}).counts.add(&c)
+			p.upstreams.row(rowKey{name: t.upstreams.of(o.ProxyId)}).counts.add(&c)
 			p.sites.row(rowKey{name: site}).counts.add(&c)
 			p.clients.row(rowKey{name: client}).counts.add(&c)
 			p.addRefusal(o, &c, site)
@@ -64,8 +67,13 @@ func countsFor(o *controlplanev1.Outcome, marked bool) (c counts) {
 	}
 	if marked && o.Request != controlplanev1.Outcome_REQUEST_UNSPECIFIED {
 		c[requests], c[bytesUp], c[bytesDown] = 1, o.BytesUp, o.BytesDown
-		if o.Request == controlplanev1.Outcome_REQUEST_FAILED {
+		switch {
+		case o.Request == controlplanev1.Outcome_REQUEST_FAILED:
 			c[failedRequests] = 1
+		case o.Rejected:
+			c[rejectedRequests] = 1
+		case o.Refused:
+			c[refusedRequests] = 1
 		}
 	}
 	// A tunnel that ends an ejection is reported again when it closes.
@@ -74,10 +82,14 @@ func countsFor(o *controlplanev1.Outcome, marked bool) (c counts) {
 		return c
 	}
 	c[attempts] = 1
+	switch {
+	case o.ErrorClass == controlplanev1.ErrorClass_ERROR_CLASS_CANCELED, o.ErrorClass == controlplanev1.ErrorClass_ERROR_CLASS_POLICY:
+	case o.Refused, hasRefusalStatus(o):
+		c[refusedAttempts] = 1
+	case !o.Success:
+		c[failedAttempts] = 1
+	}
 	if !o.Success {
-		if o.ErrorClass != controlplanev1.ErrorClass_ERROR_CLASS_CANCELED && o.ErrorClass != controlplanev1.ErrorClass_ERROR_CLASS_POLICY {
-			c[failedAttempts] = 1
-		}
 		return c
 	}
 	if o.Stage != controlplanev1.Outcome_STAGE_TUNNEL {
@@ -91,10 +103,14 @@ func countsFor(o *controlplanev1.Outcome, marked bool) (c counts) {
 	return c
 }
 
+// hasRefusalStatus reports a 403 or 429. In a handshake, that status is the proxy's own.
+func hasRefusalStatus(o *controlplanev1.Outcome) bool {
+	return o.Stage == controlplanev1.Outcome_STAGE_RESPONSE_HEADERS && (o.Status == 403 || o.Status == 429)
+}
+
 // addRefusal counts an outcome against its site and proxy, if the site may have caused it.
 func (p *period) addRefusal(o *controlplanev1.Outcome, c *counts, site string) {
-	denied := c[attempts] > 0 && (o.Status == 403 || o.Status == 429) // also without ban statuses
-	failed := denied || c[failedAttempts] > 0 && reachedSite(o)
+	failed := c[refusedAttempts] > 0 || c[failedAttempts] > 0 && reachedSite(o)
 	if !failed && c[bans] == 0 {
 		return
 	}

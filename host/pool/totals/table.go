@@ -20,6 +20,9 @@ const (
 	bytesDown
 	latencyMs
 	latencyCount
+	rejectedRequests
+	refusedRequests
+	refusedAttempts
 	columns
 )
 
@@ -45,13 +48,14 @@ func (c *counts) subtract(other *counts) {
 // weight ranks rows. A site with few large downloads, or one that bans proxies, matters as much
 // as one with many requests.
 func (c *counts) weight() uint64 {
-	return c[requests] + (c[bytesUp]+c[bytesDown])/(64<<10) + 4*(c[failedAttempts]+c[bans])
+	return c[requests] + (c[bytesUp]+c[bytesDown])/(64<<10) + 4*(c[failedAttempts]+c[refusedAttempts]+c[bans])
 }
 
 func (c *counts) message() *controlplanev1.TrafficCounts {
 	return &controlplanev1.TrafficCounts{
 		Requests: c[requests], FailedRequests: c[failedRequests], Attempts: c[attempts], FailedAttempts: c[failedAttempts], Bans: c[bans],
 		BytesUp: c[bytesUp], BytesDown: c[bytesDown], LatencyMs: c[latencyMs], LatencyCount: c[latencyCount],
+		RejectedRequests: c[rejectedRequests], RefusedRequests: c[refusedRequests], RefusedAttempts: c[refusedAttempts],
 	}
 }
 

@@ -27,6 +27,10 @@ const (
 
 // Totals is safe for concurrent use.
 type Totals struct {
+	// HideNames keeps the names of sites and clients out of the store and the metrics. Set it
+	// before the first call.
+	HideNames bool
+
 	store    store.Store
 	proxyKey func(id string) string
 	metrics  *metrics
@@ -119,7 +123,7 @@ func (t *Totals) commit(batches []*controlplanev1.OutcomeBatch) error {
 		return err
 	}
 	// A transaction delays all others, so sum up first. Usually no outcome was counted before.
-	whole := sumUp(batches, make([]int, len(batches)), t.upstreams.of)
+	whole := t.sumUp(batches, make([]int, len(batches)))
 	var counted *sums
 	var dropped uint64
 	err := t.store.Update(ctx, store.Soft, func(tx store.Tx) error {
@@ -133,7 +137,7 @@ func (t *Totals) commit(batches []*controlplanev1.OutcomeBatch) error {
 		}
 		counted, dropped = whole, progress.dropped
 		if progress.resent {
-			counted = sumUp(batches, progress.skip, t.upstreams.of)
+			counted = t.sumUp(batches, progress.skip)
 		}
 		if err := applyChanges(tx, counted.changes); err != nil {
 			return err

@@ -136,13 +136,13 @@ func TestRequestsAndAttempts(t *testing.T) {
 	got := f.report(&request{})
 	type c = controlplanev1.TrafficCounts
 	for name, tc := range map[string][2]*c{
-		"total":    {got.Total, {Requests: 4, FailedRequests: 1, Attempts: 6, FailedAttempts: 2, Bans: 1, BytesUp: 300, BytesDown: 3007, LatencyMs: 80, LatencyCount: 3}},
-		"a":        {named(got.Upstreams, "a").GetCounts(), {Attempts: 3, FailedAttempts: 2, Bans: 1}},
+		"total":    {got.Total, {Requests: 4, FailedRequests: 1, Attempts: 6, FailedAttempts: 1, RefusedAttempts: 1, Bans: 1, BytesUp: 300, BytesDown: 3007, LatencyMs: 80, LatencyCount: 3}},
+		"a":        {named(got.Upstreams, "a").GetCounts(), {Attempts: 3, FailedAttempts: 1, RefusedAttempts: 1, Bans: 1}},
 		"b":        {named(got.Upstreams, "b").GetCounts(), {Requests: 2, Attempts: 2, BytesUp: 200, BytesDown: 2000, LatencyMs: 60, LatencyCount: 2}},
 		"no proxy": {named(got.Upstreams, none).GetCounts(), {Requests: 1, FailedRequests: 1, BytesDown: 7}},
 		"deleted":  {named(got.Upstreams, unknown).GetCounts(), {Requests: 1, Attempts: 1, BytesUp: 100, BytesDown: 1000, LatencyMs: 20, LatencyCount: 1}},
 		"bob":      {named(got.Clients, "bob").GetCounts(), {Requests: 1, Attempts: 3, FailedAttempts: 1, BytesUp: 100, BytesDown: 1000, LatencyMs: 40, LatencyCount: 1}},
-		"series":   {got.Series[60].Upstreams["a"], {Attempts: 3, FailedAttempts: 2, Bans: 1}},
+		"series":   {got.Series[60].Upstreams["a"], {Attempts: 3, FailedAttempts: 1, RefusedAttempts: 1, Bans: 1}},
 	} {
 		if !proto.Equal(tc[0], tc[1]) {
 			t.Errorf("%s: got %v, want %v", name, tc[0], tc[1])
@@ -157,6 +157,29 @@ func TestRequestsAndAttempts(t *testing.T) {
 	}
 	if n := named(got.Sites, "shop.example").BannedProxies; n != 1 {
 		t.Errorf("the site bans %d proxies", n)
+	}
+}
+
+func TestResultsAreAddedToTotalsWithFewerColumns(t *testing.T) {
+	f := newFixture(t)
+	f.must(f.store.Update(t.Context(), store.Soft, func(tx store.Tx) error {
+		return store.Save(tx, minutes.key(tx.Now()), &statev1.TotalsPeriod{
+			StartMs: tx.Now().Truncate(time.Minute).UnixMilli(), Total: []uint64{10, 1, 0, 0, 0, 0, 0, 0, 0},
+		})
+	}))
+	end := controlplanev1.Outcome_REQUEST_SERVED
+	f.send(
+		&outcome{NoAttempt: true, Request: end, Rejected: true},
+		&outcome{NoAttempt: true, Request: end, Refused: true},
+		&outcome{NoAttempt: true, Request: end, Refused: true},
+		&outcome{ProxyId: "a1", Stage: controlplanev1.Outcome_STAGE_PROXY_HANDSHAKE, Status: 502, Refused: true},
+		&outcome{ProxyId: "a1", Stage: controlplanev1.Outcome_STAGE_PROXY_HANDSHAKE, Status: 403},
+	)
+	want := &controlplanev1.TrafficCounts{
+		Requests: 13, RejectedRequests: 1, RefusedRequests: 2, FailedRequests: 1, Attempts: 2, RefusedAttempts: 1, FailedAttempts: 1,
+	}
+	if got := f.report(&request{}).Total; !proto.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
 
@@ -304,7 +327,7 @@ func TestHeavySitesInACrawl(t *testing.T) {
 	}
 	series := make(chan prometheus.Metric, 100_000)
 	f.metrics.Collect(series)
-	if n := len(series); n > 2*(maxLabels+1)+2*8+1 {
+	if n := len(series); n > 2*(maxLabels+1)+2*11+1 {
 		t.Errorf("%d series", n)
 	}
 }

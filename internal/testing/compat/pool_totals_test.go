@@ -30,7 +30,7 @@ func (d *deployment) storePoolTotals(gateway *http.Client) (totals *controlplane
 	}
 	systest.Within(d.t, patience, func() error {
 		totals = d.poolTotals()
-		if c := totals.GetTotal(); c.GetRequests()-c.GetFailedRequests() != requests {
+		if c := totals.GetTotal(); c.GetRequests()-c.GetRejectedRequests()-c.GetRefusedRequests()-c.GetFailedRequests() != requests {
 			return fmt.Errorf("want %d served requests, got %v", requests, totals)
 		}
 		return nil

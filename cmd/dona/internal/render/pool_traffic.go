@@ -18,9 +18,13 @@ func (s Style) PoolTraffic(req *controlplanev1.GetTrafficRequest, r *controlplan
 	if req.GetWindow() == controlplanev1.GetTrafficRequest_WINDOW_DAY {
 		window = "last day"
 	}
-	lines := []string{fmt.Sprintf("%s: %s, %s failed, %s, %s sent, %s received", s.Bold("In the "+window),
-		count(int(total.GetRequests()), "request"), share(total.GetFailedRequests(), total.GetRequests()),
-		count(int(total.GetBans()), "ban"), byteCount(total.GetBytesUp()), byteCount(total.GetBytesDown()))}
+	requests := total.GetRequests()
+	lines := []string{
+		fmt.Sprintf("%s: %s, %s, %s sent, %s received", s.Bold("In the "+window), count(int(requests), "request"),
+			count(int(total.GetBans()), "ban"), byteCount(total.GetBytesUp()), byteCount(total.GetBytesDown())),
+		fmt.Sprintf("  %s rejected as the client's mistake, %s refused by the site, %s failed in the pool",
+			share(total.GetRejectedRequests(), requests), share(total.GetRefusedRequests(), requests), share(total.GetFailedRequests(), requests)),
+	}
 	if n := r.GetDroppedOutcomes(); n > 0 {
 		lines = append(lines, s.Warn("warning")+fmt.Sprintf(" up to %s may be missing, because their reports were dropped", count(int(n), "request")))
 	}
@@ -57,7 +61,7 @@ func (s Style) refusals(r *controlplanev1.GetTrafficResponse) []string {
 		}
 		return ""
 	}
-	t.add("SITE", "PROXY", "UPSTREAM", "FAILED", "REASON", "BANNED UNTIL", "ID")
+	t.add("SITE", "PROXY", "UPSTREAM", "ATTEMPTS", "REASON", "BANNED UNTIL", "ID")
 	for _, x := range refusals {
 		until := Clean(strings.Join(append([]string{stamp(x.GetBan().GetUntil())}, banScope(x.GetBan())...), ", "))
 		t.add(s.shortName(x.GetSite()), Clean(cmp.Or(x.GetAddress(), x.GetProxyId())), dash(x.GetUpstream()),
@@ -71,15 +75,18 @@ func (s Style) refusals(r *controlplanev1.GetTrafficResponse) []string {
 }
 
 func (s Style) upstreamTraffic(rows []*controlplanev1.TrafficRow) []string {
-	return s.trafficTable(rows, []string{"UPSTREAM", "ATTEMPTS", "FAILED", "BANS", "LATENCY"}, func(r *controlplanev1.TrafficRow) []string {
+	return s.trafficTable(rows, []string{"UPSTREAM", "ATTEMPTS", "REFUSED", "FAILED", "BANS", "LATENCY"}, func(r *controlplanev1.TrafficRow) []string {
 		c := r.GetCounts()
-		return []string{strconv.FormatUint(c.GetAttempts(), 10), share(c.GetFailedAttempts(), c.GetAttempts()), strconv.FormatUint(c.GetBans(), 10), meanLatency(c)}
+		return []string{
+			strconv.FormatUint(c.GetAttempts(), 10), share(c.GetRefusedAttempts(), c.GetAttempts()), share(c.GetFailedAttempts(), c.GetAttempts()),
+			strconv.FormatUint(c.GetBans(), 10), meanLatency(c),
+		}
 	})
 }
 
 func (s Style) clientTraffic(rows []*controlplanev1.TrafficRow) []string {
-	return s.trafficTable(rows, []string{"CLIENT", "FAILED"}, func(r *controlplanev1.TrafficRow) []string {
-		return []string{share(r.GetCounts().GetFailedRequests(), r.GetCounts().GetRequests())}
+	return s.trafficTable(rows, []string{"CLIENT", "REJECTED", "REFUSED", "FAILED"}, func(r *controlplanev1.TrafficRow) []string {
+		return unserved(r.GetCounts())
 	})
 }
 
@@ -87,18 +94,24 @@ func (s Style) siteTraffic(rows []*controlplanev1.TrafficRow) []string {
 	if len(rows) == 0 {
 		return []string{"  no requests were counted for this site"}
 	}
-	return s.trafficTable(rows, []string{"SITE", "FAILED", "BANNED NOW", "LATENCY"}, func(r *controlplanev1.TrafficRow) []string {
+	return s.trafficTable(rows, []string{"SITE", "REJECTED", "REFUSED", "FAILED", "BANNED NOW", "LATENCY"}, func(r *controlplanev1.TrafficRow) []string {
 		c, banned := r.GetCounts(), "-"
 		if n := r.GetBannedProxies(); n > 0 {
 			banned = fmt.Sprint(n)
 		}
-		return []string{share(c.GetFailedRequests(), c.GetRequests()), banned, meanLatency(c)}
+		return append(unserved(c), banned, meanLatency(c))
 	})
+}
+
+// unserved returns the cells of the rejected, refused and failed requests.
+func unserved(c *controlplanev1.TrafficCounts) []string {
+	requests := c.GetRequests()
+	return []string{share(c.GetRejectedRequests(), requests), share(c.GetRefusedRequests(), requests), share(c.GetFailedRequests(), requests)}
 }
 
 // trafficTable has the name and the requests, then the cells of the other headings, then the bytes.
 func (s Style) trafficTable(rows []*controlplanev1.TrafficRow, headings []string, cells func(*controlplanev1.TrafficRow) []string) []string {
-	t := &table{indent: "  ", right: columns(1, 2, 3, 4, 5, 6, 7)}
+	t := &table{indent: "  ", right: columns(1, 2, 3, 4, 5, 6, 7, 8)}
 	t.add(slices.Concat([]string{headings[0], "REQUESTS"}, headings[1:], []string{"SENT", "RECEIVED"})...)
 	for _, r := range rows {
 		c := r.GetCounts()

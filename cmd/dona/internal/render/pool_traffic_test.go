@@ -10,24 +10,27 @@ import (
 func TestPoolTrafficKeepsNamesAsTextAndReportsGaps(t *testing.T) {
 	name := "a\x1b[2J\nb"
 	rows := []*controlplanev1.TrafficRow{
-		{Name: name, Counts: &controlplanev1.TrafficCounts{Requests: 8, FailedRequests: 2, BytesDown: 999_999}, Approximate: true},
+		{Name: name, Counts: &controlplanev1.TrafficCounts{Requests: 8, RejectedRequests: 1, RefusedRequests: 4, FailedRequests: 2, BytesDown: 999_999}, Approximate: true},
 		{Name: strings.Repeat("x", 240) + ".example"},
 	}
 	ban := &controlplanev1.Avoidance{Kind: controlplanev1.Avoidance_KIND_BAN, Site: name, Client: name}
 	s := Style{Width: 100}
 	lines := s.PoolTraffic(nil, &controlplanev1.GetTrafficResponse{
-		Upstreams: rows[:1], Sites: rows, Clients: rows, DroppedOutcomes: 7, IncompleteRequests: 3,
+		Total: rows[0].Counts, Upstreams: rows[:1], Sites: rows, Clients: rows, DroppedOutcomes: 7, IncompleteRequests: 3,
 		Refusals: []*controlplanev1.SiteRefusal{{Site: name, Ban: ban}},
 	})
 	lines = append(lines, withAvoidances("", []*controlplanev1.Avoidance{ban}))
 	lines = append(lines, bannedLines(&controlplanev1.UpstreamAvailability{Banned: 1, BannedBySite: map[string]uint32{name: 1}})...)
 	for _, line := range lines {
-		if strings.ContainsAny(line, "\x1b\n") || len(line) > 160 {
+		if strings.ContainsAny(line, "\x1b\n") || len(line) > 170 {
 			t.Errorf("got %q", line)
 		}
 	}
 	text := strings.Join(lines, "\n")
-	for _, want := range []string{"up to 7 requests may be missing", "3 requests came from gateways", "8+  2 (25.0%)", "1.0 MB", "xx.example", "+ at least"} {
+	for _, want := range []string{
+		"1 (12.5%) rejected as the client's mistake, 4 (50.0%) refused by the site, 2 (25.0%) failed in the pool",
+		"up to 7 requests may be missing", "3 requests came from gateways", "8+  1 (12.5%)  4 (50.0%)  2 (25.0%)", "1.0 MB", "xx.example", "+ at least",
+	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%q is missing from\n%s", want, text)
 		}

@@ -11,6 +11,19 @@ import (
 	"github.com/dodona-project/dodona/internal/process/logqueue"
 )
 
+// Result is how a request ended. The metrics and the hosts' totals use the same names.
+type Result string
+
+// The results of a request.
+const (
+	Served   Result = "served"
+	Rejected Result = "rejected" // the client made a mistake, or left
+	Refused  Result = "refused"  // the site refused the request, or is down
+	Failed   Result = "failed"   // the pool could not serve it
+
+	NoRequest Result = "" // a login challenge, or an accepted ban report
+)
+
 // Entry describes a finished request. It omits paths and headers, which can hold secrets.
 type Entry struct {
 	Time       time.Time `json:"time"`
@@ -24,6 +37,7 @@ type Entry struct {
 	Proxy      string    `json:"proxy,omitempty"`
 	Attempts   int       `json:"attempts"`
 	Status     int       `json:"status"`
+	Result     Result    `json:"result"`
 	Error      string    `json:"error,omitempty"`
 	BytesUp    int64     `json:"bytes_up"`
 	BytesDown  int64     `json:"bytes_down"`
@@ -48,8 +62,11 @@ func Open(name string, log *slog.Logger) (*Log, error) {
 	return &Log{file, logqueue.AccessLog(file, log)}, nil
 }
 
-// Add queues an entry without blocking.
+// Add queues an entry without blocking. It omits what is no request, as the totals do.
 func (l *Log) Add(e *Entry) {
+	if e.Result == NoRequest {
+		return
+	}
 	_ = json.NewEncoder(l.queue).Encode(e) // neither encoding nor the queue can fail
 }
 

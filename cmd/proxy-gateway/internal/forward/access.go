@@ -2,6 +2,7 @@ package forward
 
 import (
 	"cmp"
+	"net/http"
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/accesslog"
@@ -29,6 +30,8 @@ type summary struct {
 	held       bool          // the last attempt succeeded, and is reported with the request's end
 	refused    bool          // the response is the site's refusal, or the site has paused every proxy
 	unfinished bool
+
+	attemptLog
 }
 
 // begin starts the summary of a request.
@@ -48,7 +51,9 @@ func (c *client) report(o *worker.Outcome) {
 	if !o.NoAttempt {
 		c.reported++
 	}
-	c.s.Report(*o)
+	if o.NoAttempt || !c.unfinished || c.noteAttempt(o) {
+		c.s.Report(*o)
+	}
 }
 
 // finish accounts for the current request, once.
@@ -60,21 +65,39 @@ func (c *client) finishWith(last *worker.Outcome, now time.Time) {
 		return
 	}
 	c.unfinished = false
-	c.s.Stats.BytesUp.Add(c.sent)
-	c.s.Stats.BytesDown.Add(c.conn.written)
-	switch {
-	case c.s.MarkRequests:
-		c.reportEnd(last, now)
-	case last != nil:
-		c.report(last)
+	result := accesslog.NoRequest
+	if c.isRequest() {
+		result = c.countRequest(last, now)
 	}
 	if c.s.Access != nil {
-		c.logAccess()
+		c.logAccess(result)
 	}
 }
 
+// countRequest adds the request to the gateway's metrics and the hosts' totals.
+func (c *client) countRequest(last *worker.Outcome, now time.Time) accesslog.Result {
+	c.s.Stats.BytesUp.Add(c.sent)
+	c.s.Stats.BytesDown.Add(c.conn.written)
+	if c.held || last != nil {
+		c.lastFailed = false
+	}
+	result := c.result(now)
+	c.settleDoubts(result)
+	// An error status may be the proxy's own, and an unused tunnel shows nothing.
+	if result == accesslog.Served && c.status < http.StatusBadRequest && c.sent > 0 {
+		c.reachability().served(c.proxyID, now)
+	}
+	switch {
+	case c.s.MarkRequests:
+		c.reportEnd(last, result, now)
+	case last != nil:
+		c.report(last)
+	}
+	return result
+}
+
 // reportEnd reports the one outcome that corresponds to the request's access log entry.
-func (c *client) reportEnd(last *worker.Outcome, now time.Time) {
+func (c *client) reportEnd(last *worker.Outcome, result accesslog.Result, now time.Time) {
 	o := c.withoutAttempt()
 	switch {
 	case last != nil:
@@ -84,10 +107,15 @@ func (c *client) reportEnd(last *worker.Outcome, now time.Time) {
 		o.Success, o.Status, o.Latency = true, c.status, c.latency
 	case int(c.reported) < c.count: // the client left before the attempt had a result
 		o.Class, o.NoAttempt = controlplanev1.ErrorClass_ERROR_CLASS_CANCELED, false
+	case c.anonymous(): // a stranger must not choose what the hosts store
+		o.TargetHost, o.Client = "", ""
+	case c.isBanReport():
+		o.TargetHost = ""
 	}
 	o.Request, o.BytesUp, o.BytesDown = controlplanev1.Outcome_REQUEST_SERVED, c.sent, c.conn.written
+	o.Rejected, o.Refused = result == accesslog.Rejected, result == accesslog.Refused
 	o.At = now
-	if c.problem != "" {
+	if result == accesslog.Failed {
 		o.Request = controlplanev1.Outcome_REQUEST_FAILED
 	}
 	c.report(&o)
@@ -101,11 +129,11 @@ func (c *client) withoutAttempt() worker.Outcome {
 	}
 }
 
-func (c *client) logAccess() {
+func (c *client) logAccess(result accesslog.Result) {
 	e := &accesslog.Entry{
 		Time: c.started.UTC(), ClientIP: c.ip, Client: c.name, Session: c.session, Protocol: "http",
 		Method: c.q.Method[:min(len(c.q.Method), 32)], Routing: c.routingName, Proxy: c.proxyID, Attempts: c.count,
-		Status: c.status, Error: c.problem, BytesUp: c.sent, BytesDown: c.conn.written,
+		Status: c.status, Result: result, Error: c.problem, BytesUp: c.sent, BytesDown: c.conn.written,
 		DurationMS: float64(time.Since(c.started).Microseconds()) / 1000,
 	}
 	if c.socks {

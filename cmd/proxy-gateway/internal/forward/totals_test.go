@@ -55,12 +55,15 @@ func TestOutcomesEqualTheAccessLog(t *testing.T) {
 	attempts, up, down := 0, int64(0), int64(0)
 	for _, e := range entries {
 		site, _, _ := net.SplitHostPort(e.Target)
-		logged = append(logged, fmt.Sprintln(e.ClientIP, site, cmp.Or(e.Routing, "none"), e.Proxy, e.BytesUp, e.BytesDown, e.Error != ""))
+		if site == "dodona.invalid" {
+			site = ""
+		}
+		logged = append(logged, fmt.Sprintln(e.ClientIP, site, cmp.Or(e.Routing, "none"), e.Proxy, e.BytesUp, e.BytesDown, e.Result))
 		attempts, up, down = attempts+e.Attempts, up+e.BytesUp, down+e.BytesDown
 	}
 	for _, o := range p.outcomes {
 		if o.Request != 0 {
-			reported = append(reported, fmt.Sprintln(o.Client, o.TargetHost, o.Routing, o.ProxyID, o.BytesUp, o.BytesDown, o.Request == controlplanev1.Outcome_REQUEST_FAILED))
+			reported = append(reported, fmt.Sprintln(o.Client, o.TargetHost, o.Routing, o.ProxyID, o.BytesUp, o.BytesDown, resultOf(o)))
 		}
 		if !o.NoAttempt {
 			attempts--

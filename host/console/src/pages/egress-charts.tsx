@@ -77,7 +77,7 @@ export function TrafficCharts({ traffic }: { traffic: GetTrafficResponse }) {
       <UpstreamChart
         traffic={traffic}
         title="Failed attempts"
-        note="Including ban statuses, and attempts that a retry made up for"
+        note="Without the sites' refusals; including attempts that a retry made up for"
         value={failureRate}
         format={percent}
       />

@@ -63,7 +63,7 @@ function Refusals({ traffic, site }: { traffic: GetTrafficResponse; site: string
           ["Upstream", (r) => r.upstream],
           ["Now", now],
           ["Latest reason", (r) => printable(r.reason)],
-          ["Failed attempts", (r) => atLeast(r.approximate, count(r.failed_attempts)), "number"],
+          ["Attempts", (r) => atLeast(r.approximate, count(r.failed_attempts)), "number"],
           ["Bans", (r) => atLeast(r.approximate, count(r.bans)), "number"],
         ]}
       />
@@ -81,6 +81,7 @@ function Vendors({ rows }: { rows?: TrafficRow[] }) {
         columns={[
           ["Upstream", (r) => <strong>{printable(r.name)}</strong>],
           ["Failed attempts", (r) => <Share value={failureRate(r.counts)} tone="bad" />],
+          ["Refused attempts", (r) => errorRate(r.counts?.refused_attempts, r.counts?.attempts), "number"],
           ["Attempts", (r) => count(r.counts?.attempts), "number"],
           ["Bans", (r) => count(r.counts?.bans), "number"],
           ["Requests", (r) => count(r.counts?.requests), "number"],
@@ -115,6 +116,8 @@ function Usage({ title, note, noun, rows, total }: UsageProps) {
           ["Share of bytes", (r) => <Share value={share(r)} tone="info" />],
           ["Bytes", (r) => atLeast(r.approximate, bytes(transferred(r.counts))), "number"],
           ["Requests", (r) => atLeast(r.approximate, count(r.counts?.requests)), "number"],
+          ["Rejected", (r) => errorRate(r.counts?.rejected_requests, r.counts?.requests), "number"],
+          ["Refused", (r) => errorRate(r.counts?.refused_requests, r.counts?.requests), "number"],
           ["Failed", (r) => errorRate(r.counts?.failed_requests, r.counts?.requests), "number"],
           ["Bans", (r) => count(r.counts?.bans), "number"],
           ["Mean latency", (r) => latency(r.counts), "number"],
@@ -126,15 +129,16 @@ function Usage({ title, note, noun, rows, total }: UsageProps) {
 
 function Report({ traffic, site }: { traffic: GetTrafficResponse; site: string }) {
   const { total = {}, dropped_outcomes: dropped, incomplete_requests: incomplete } = traffic;
+  const unserved = (name: string, requests: TrafficCounts["requests"], where: string) => (
+    <Stat name={name} value={errorRate(requests, total.requests)} note={`${count(requests)} ${where}`} />
+  );
   return (
     <>
       <div class="stats">
         <Stat name="Requests" value={count(total.requests)} note={plural(total.attempts, "attempt")} />
-        <Stat
-          name="Failed"
-          value={errorRate(total.failed_requests, total.requests)}
-          note={plural(total.failed_requests, "request")}
-        />
+        {unserved("Rejected", total.rejected_requests, "as the client's mistake")}
+        {unserved("Refused", total.refused_requests, "by the site")}
+        {unserved("Failed", total.failed_requests, "in the pool")}
         <Stat name="Bans" value={count(total.bans)} note="Issued in this period" />
         <Stat name="Transferred" value={bytes(transferred(total))} note={`${bytes(total.bytes_up)} of it sent`} />
         <Stat
@@ -163,7 +167,7 @@ function Report({ traffic, site }: { traffic: GetTrafficResponse; site: string }
       <Vendors rows={traffic.upstreams} />
       <Usage
         title="Who uses the traffic"
-        note="A client is a login, or an IP address without one."
+        note="A client is a login, or an IP address if the gateway requires none."
         noun="Client"
         rows={traffic.clients}
         total={total}

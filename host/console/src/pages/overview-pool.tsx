@@ -16,7 +16,15 @@ export function PoolSummary() {
   const banned = sum(enabled.map((u) => u.banned));
   const states = ["NEW", "AVAILABLE", "SUSPECT", "UNHEALTHY"];
   const total = sum(upstreams.flatMap((u) => states.map((state) => u.by_state?.[state])));
-  const { requests, failed_requests: failed } = traffic?.total ?? {};
+  const counts = traffic?.total ?? {};
+  const unserved = {
+    rejected: counts.rejected_requests,
+    refused: counts.refused_requests,
+    failed: counts.failed_requests,
+  };
+  const shares = Object.entries(unserved).flatMap(([name, n]) =>
+    n ? [`${errorRate(n, counts.requests)} ${name}`] : [],
+  );
   return (
     <Card title="Proxy pool" actions={<a href="#/egress">Show the pool</a>}>
       <div class="stats inset">
@@ -29,11 +37,7 @@ export function PoolSummary() {
         <MemberStat members={members.data} kind="KIND_GATEWAY" />
         <MemberStat members={members.data} kind="KIND_CHECKER" />
         {traffic && (
-          <Stat
-            name="Requests"
-            value={count(requests)}
-            note={`In the last hour${failed ? `; ${errorRate(failed, requests)} failed` : ""}`}
-          />
+          <Stat name="Requests" value={count(counts.requests)} note={["In the last hour", ...shares].join("; ")} />
         )}
       </div>
     </Card>

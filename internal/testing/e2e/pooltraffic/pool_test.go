@@ -34,7 +34,10 @@ const (
 
 	proxiesPerUpstream = 4
 	password           = "open-sesame"
-	clientAgent        = "pooltraffic" // distinguishes clients from health checks
+	clientAgent        = "pooltraffic"         // distinguishes clients from health checks
+	longLogin          = "carol-in-accounting" // does not occur in a store by chance
+
+	hostSettings = "plugins: {probe: {proxy: {env: {PROBE_ALLOW: loopback}}}}\n"
 )
 
 const poolConfig = `
@@ -55,7 +58,7 @@ controlPlane:
   gatewayTLS: {cert: %[1]s/cert.pem, key: %[1]s/key.pem, ca: %[1]s/bundle.pem}
 gateway:
   upstreams: {allow: [loopback]}
-  clients: [{name: ann, passwordFile: login}, {name: bob, passwordFile: login}]
+  clients: [{name: ann, passwordFile: login}, {name: bob, passwordFile: login}, {name: ` + longLogin + `, passwordFile: login}]
 `
 
 type pool struct {
@@ -82,11 +85,15 @@ func startPool(t *testing.T) *pool { return startPoolOf(t, proxiesPerUpstream) }
 
 // startPoolOf starts two upstreams of an even size, so each gateway gets that many proxies.
 func startPoolOf(t *testing.T, size int) *pool {
+	return startPoolOn(t, size, func(s *systest.System) *systest.Cluster { return s.StartCluster(hostSettings, "first", "second") })
+}
+
+func startPoolOn(t *testing.T, size int, startHosts func(*systest.System) *systest.Cluster) *pool {
 	systest.Long(t)
 	tinyproxy, microsocks := systest.Tool(t, "tinyproxy"), systest.Tool(t, "microsocks")
 	s := systest.New(t, systest.Programs(t))
 	p := &pool{t: t, perGateway: size, exits: map[string]string{}}
-	p.Cluster = s.StartCluster("plugins: {probe: {proxy: {env: {PROBE_ALLOW: loopback}}}}\n", "first", "second")
+	p.Cluster = startHosts(s)
 	p.link = p.Link()
 
 	secure := httptest.NewUnstartedServer(http.HandlerFunc(p.serveSite))

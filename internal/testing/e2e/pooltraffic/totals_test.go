@@ -25,7 +25,11 @@ import (
 // figures are the counts that both the access logs and the totals have, by row.
 type figures map[string]counts
 
-type counts struct{ Requests, Failed, Up, Down uint64 }
+type counts struct{ Requests, Rejected, Refused, Failed, Up, Down uint64 }
+
+func countsOf(c *controlplanev1.TrafficCounts) counts {
+	return counts{c.GetRequests(), c.GetRejectedRequests(), c.GetRefusedRequests(), c.GetFailedRequests(), c.GetBytesUp(), c.GetBytesDown()}
+}
 
 // logged adds up the access logs.
 func (p *pool) logged(upstreamOf map[string]string) (sums figures, attempts uint64) {
@@ -35,23 +39,31 @@ func (p *pool) logged(upstreamOf map[string]string) (sums figures, attempts uint
 		systest.Must(p.t, err)
 		for line := range bytes.Lines(log) {
 			var e struct {
-				Client, Target, Proxy, Error string
-				Attempts                     uint64
-				IP                           string `json:"client_ip"`
-				Up                           uint64 `json:"bytes_up"`
-				Down                         uint64 `json:"bytes_down"`
+				Client, Target, Proxy, Result string
+				Attempts                      uint64
+				Up                            uint64 `json:"bytes_up"`
+				Down                          uint64 `json:"bytes_down"`
 			}
 			if json.Unmarshal(line, &e) != nil {
 				continue // it is being written
 			}
 			attempts += e.Attempts
 			site, _, _ := net.SplitHostPort(e.Target)
-			for _, row := range []string{"total", "client " + cmp.Or(e.Client, e.IP), "site " + cmp.Or(site, "(none)"), "upstream " + cmp.Or(upstreamOf[e.Proxy], "(none)")} {
+			if e.Client == "" || site == "dodona.invalid" {
+				site = ""
+			}
+			for _, row := range []string{"total", "client " + cmp.Or(e.Client, "(none)"), "site " + cmp.Or(site, "(none)"), "upstream " + cmp.Or(upstreamOf[e.Proxy], "(none)")} {
 				c := sums[row]
-				if e.Error != "" {
+				switch e.Result {
+				case "rejected":
+					c.Rejected++
+				case "refused":
+					c.Refused++
+				case "failed":
 					c.Failed++
 				}
-				sums[row] = counts{c.Requests + 1, c.Failed, c.Up + e.Up, c.Down + e.Down}
+				c.Requests, c.Up, c.Down = c.Requests+1, c.Up+e.Up, c.Down+e.Down
+				sums[row] = c
 			}
 		}
 	}
@@ -67,13 +79,10 @@ func (p *pool) awaitEqualTotals() {
 	}
 	systest.Eventually(p.t, func() error {
 		totals, got := query(p, &controlplanev1.GetTrafficResponse{}, "pool traffic"), figures{}
-		add := func(row string, c *controlplanev1.TrafficCounts) {
-			got[row] = counts{c.GetRequests(), c.GetFailedRequests(), c.GetBytesUp(), c.GetBytesDown()}
-		}
-		add("total", totals.Total)
+		got["total"] = countsOf(totals.Total)
 		for kind, rows := range map[string][]*controlplanev1.TrafficRow{"client ": totals.Clients, "site ": totals.Sites, "upstream ": totals.Upstreams} {
 			for _, r := range rows {
-				add(kind+r.Name, r.Counts)
+				got[kind+r.Name] = countsOf(r.Counts)
 			}
 		}
 		want, attempts := p.logged(upstreamOf)

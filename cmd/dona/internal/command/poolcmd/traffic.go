@@ -24,6 +24,9 @@ func trafficCommand(a *cliapp.App) *cobra.Command {
 		Long: `Show the totals of all gateways for the last hour. A request is an HTTP request or a tunnel,
 and is counted when it ends. It makes one attempt for each proxy that it tries.
 
+A request that was not served is rejected (the client made a mistake, or left), refused (the
+site refused it, or is down) or failed (the pool could not serve it).
+
 A gateway cannot see the responses inside an HTTPS tunnel. It learns of a ban there only if
 the client reports it.`,
 		Args: cliapp.Args(),
