@@ -93,6 +93,7 @@ type outcomes struct {
 	reported uint64
 	dropped  uint64
 	requests RequestCounts
+	backlog  anonymousBacklog
 	more     chan struct{} // a batch is full
 
 	id uint64 // 0 unless requests are marked
@@ -118,10 +119,19 @@ func (q *outcomes) put(o *Outcome) (full bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.requests.add(o)
+	if o.Stage != 0 && q.n >= anonymousBelow && o.anonymous() {
+		q.backlog.add(o)
+		return false
+	}
 	if q.n >= MaxOutcomes || o.Stage == 0 {
 		q.dropped++
 		return false
 	}
+	q.push(o)
+	return (q.n-q.inFlight)%maxBatch == 0
+}
+
+func (q *outcomes) push(o *Outcome) {
 	if q.n == len(q.ring) {
 		larger := make([]Outcome, max(2*len(q.ring), firstRing))
 		for i := range q.n {
@@ -131,7 +141,6 @@ func (q *outcomes) put(o *Outcome) (full bool) {
 	}
 	*q.at(q.n) = *o
 	q.n++
-	return (q.n-q.inFlight)%maxBatch == 0
 }
 
 func (q *outcomes) at(i int) *Outcome { return &q.ring[(q.head+i)&(len(q.ring)-1)] }
@@ -185,6 +194,10 @@ func (q *outcomes) done(n int) {
 		*q.at(i) = Outcome{}
 	}
 	q.head, q.n, q.inFlight, q.reported = q.head+n, q.n-n, q.inFlight-n, q.reported+uint64(n)
+	for q.backlog.count > 0 && q.n < anonymousBelow {
+		o := q.backlog.take()
+		q.push(&o)
+	}
 	if q.n == 0 && len(q.ring) > keptRing {
 		q.ring, q.head = nil, 0 // what a burst needed
 	}

@@ -54,6 +54,9 @@ func TestHiddenNames(t *testing.T) {
 	if n := named(after.Sites, hidden).GetBannedProxies(); n != 2 {
 		t.Errorf("%d proxies are banned, want 2: a short ban must not end a long one", n)
 	}
+	if _, counted := f.metrics.clients[hidden]; !counted {
+		t.Errorf("the metrics have the clients %v", f.metrics.clients)
+	}
 	if _, err := f.Report(t.Context(), &request{Site: "secret-a.example"}); !refusal.Is(err, refusal.Invalid) {
 		t.Errorf("selecting a site: %v", err)
 	}

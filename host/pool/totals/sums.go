@@ -137,8 +137,8 @@ var classReasons = map[controlplanev1.ErrorClass]string{
 	controlplanev1.ErrorClass_ERROR_CLASS_RESET:        "connection closed",
 	controlplanev1.ErrorClass_ERROR_CLASS_DNS:          "DNS error",
 	controlplanev1.ErrorClass_ERROR_CLASS_TLS:          "TLS error",
-	controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH:   "proxy login rejected",
-	controlplanev1.ErrorClass_ERROR_CLASS_PROXY_STATUS: "rejected by the proxy",
+	controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH:   "proxy login failed",
+	controlplanev1.ErrorClass_ERROR_CLASS_PROXY_STATUS: "error from the proxy",
 	controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL:     "protocol error",
 }
 

@@ -181,6 +181,22 @@ func TestResultsAreAddedToTotalsWithFewerColumns(t *testing.T) {
 	if got := f.report(&request{}).Total; !proto.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
+	registry := prometheus.NewPedanticRegistry()
+	registry.MustRegister(f.metrics)
+	families, err := registry.Gather()
+	f.must(err)
+	results := map[string]float64{}
+	for _, family := range families {
+		for _, m := range family.Metric {
+			if labels := m.Label; len(labels) > 0 && labels[0].GetName() == "result" && m.Counter.GetValue() > 0 {
+				results[family.GetName()+" "+labels[0].GetValue()] += m.Counter.GetValue()
+			}
+		}
+	}
+	const metrics = "map[dona_pool_attempts_total failed:1 dona_pool_attempts_total refused:1 dona_pool_requests_total refused:2 dona_pool_requests_total rejected:1]"
+	if got := fmt.Sprint(results); got != metrics {
+		t.Errorf("the metrics are %s", got)
+	}
 }
 
 func TestEachOutcomeCountsOnceOrIsReportedAsDropped(t *testing.T) {

@@ -36,7 +36,7 @@ func (p *pool) filesWith(dir, text string) (files []string) {
 func TestNamesStayOutOfTheStore(t *testing.T) {
 	p := startPoolOn(t, proxiesPerUpstream, func(s *systest.System) *systest.Cluster { return s.StartClusterOn(nil, hostSettings, "only") })
 	host, g := p.Hosts[0], p.gateways[0]
-	const site = "confidential.localhost"
+	const site = "127.77.88.99"
 	through := &url.URL{Scheme: "http", Host: g.listen, User: url.UserPassword(longLogin, password)}
 	useNames := func(bans uint64) {
 		systest.Until(t, "a ban report to be accepted", func() bool {
