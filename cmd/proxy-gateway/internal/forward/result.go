@@ -16,8 +16,8 @@ const socksMethodReply = 2
 // attemptLog is what the reported attempts of a request show about who is at fault.
 type attemptLog struct {
 	doubtful   []worker.Outcome // failures that are reported when the request's end shows whose they are
-	lastFailed bool
-	witnessed  bool // a proxy that has worked before could not reach the site
+	lastFailed bool             // and not with a refusal
+	witnessed  bool             // a proxy that has worked before could not reach the site
 }
 
 // anonymous reports whether the gateway requires a login, and the request has no valid one.
@@ -97,7 +97,7 @@ func (c *client) noteAttempt(o *worker.Outcome) (ready bool) {
 		return true
 	}
 	if o.Stage == headers && c.isRefusalStatus(o.Status) {
-		o.Refused = true
+		o.Refused, c.lastFailed = true, false
 		return true
 	}
 	if !reachedProxy(o) {

@@ -136,7 +136,7 @@ function Report({ traffic, site }: { traffic: GetTrafficResponse; site: string }
     <>
       <div class="stats">
         <Stat name="Requests" value={count(total.requests)} note={plural(total.attempts, "attempt")} />
-        {unserved("Rejected", total.rejected_requests, "as the client's mistake")}
+        {unserved("Rejected", total.rejected_requests, "client errors")}
         {unserved("Refused", total.refused_requests, "by the site")}
         {unserved("Failed", total.failed_requests, "in the pool")}
         <Stat name="Bans" value={count(total.bans)} note="Issued in this period" />
