@@ -134,3 +134,12 @@ func (in *Inbound) parseTarget(r *http.Request) bool {
 	r.URL, err = url.ParseRequestURI(target)
 	return err == nil
 }
+
+// Fields yields the name and value of each field that is forwarded.
+func (h *head) Fields(yield func(name, value []byte) bool) {
+	for i := range h.fields {
+		if f := &h.fields[i]; h.forwarded(f) && !yield(f.name, f.value) {
+			return
+		}
+	}
+}

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"os"
 	"strconv"
+	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/wire"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -25,10 +27,10 @@ type refusal struct {
 	silent bool   // nobody is there to be answered
 	full   bool   // every eligible proxy is at capacity
 	socks  []byte // for a SOCKS5 client; nil = the reply that matches status
-}
 
-// retryAfter is what a client is told to wait when nothing has room.
-const retryAfter = 1 // second
+	after  time.Duration // for Retry-After; at least a second is sent
+	bySite bool          // the site has paused every proxy
+}
 
 // proxyName is how this gateway calls itself in Proxy-Status.
 const proxyName = "proxy-gateway"
@@ -46,7 +48,8 @@ func (r *refusal) append(to []byte, proxyID string, body bool, last bool) []byte
 	case http.StatusProxyAuthRequired:
 		to = append(to, "Proxy-Authenticate: Basic realm=\"proxy-gateway\", charset=\"UTF-8\"\r\n"...)
 	case http.StatusServiceUnavailable, http.StatusTooManyRequests:
-		to = append(strconv.AppendInt(append(to, "Retry-After: "...), retryAfter, 10), "\r\n"...)
+		seconds := max(int64(math.Ceil(r.after.Seconds())), 1)
+		to = append(strconv.AppendInt(append(to, "Retry-After: "...), seconds, 10), "\r\n"...)
 	}
 	if last {
 		to = append(to, "Connection: close\r\n"...)
@@ -209,7 +212,7 @@ func (c *client) answer(r *refusal) bool {
 		}
 		return r.append(to, c.proxyID, c.q.Method != http.MethodHead, last)
 	})
-	c.status, c.problem = r.status, r.token
+	c.status, c.problem, c.refused = r.status, r.token, r.bySite
 	c.finish()
 	if !sent {
 		return false

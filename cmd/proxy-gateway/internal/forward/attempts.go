@@ -21,6 +21,9 @@ type attempts struct {
 	query     worker.Request
 	routing   *worker.Routing
 	addresses []netip.AddrPort // with pinned resolution
+	site      string           // the target's host name
+	paced     *pacing          // nil = no pause or rate applies
+	refusals
 
 	count    int
 	tried    []string // proxies that failed
@@ -28,10 +31,9 @@ type attempts struct {
 	trial    outlier.Trial
 	advice   outlier.Advice
 	banned   map[clientBan]time.Time // by this client, until when; read-only
-	siteBans []string                // sorted IDs of proxies that the site has banned; read-only
+	siteBans []string                // sorted IDs of proxies that are suspended for the site; read-only
 	unable   []string                // sorted IDs of proxies that cannot reach the target
 	detour   *outlier.Detour         // of the current pick
-	page     uint64                  // a hash of the method and path
 	next     Lease                   // reserved for the next attempt
 	last     *refusal                // the response if no further attempt succeeds
 
@@ -52,8 +54,10 @@ type shortage int
 const (
 	noneHealthy shortage = iota
 	allFull
+	allPaused
 	stickyLost
 	allDenied
+	routingChanged
 )
 
 // final reports whether waiting for a proxy is pointless.
@@ -67,6 +71,8 @@ func (s shortage) refusal() *refusal {
 		return no
 	case stickyLost:
 		return &refusal{status: http.StatusBadGateway, token: "destination_unavailable", why: "this client's sticky proxy is unavailable; the next request will use another proxy"}
+	case routingChanged:
+		return unavailable("the routing changed while this request waited for a proxy")
 	case allDenied:
 		return &refusal{status: http.StatusServiceUnavailable, token: "destination_unavailable", why: "every proxy is excluded from the routing because it has not passed the routing's URL check"}
 	}
@@ -79,6 +85,9 @@ func (c *client) kind() outlier.Kind {
 	}
 	return outlier.Plain
 }
+
+// retryable reports whether a failed attempt can be repeated through another proxy.
+func (c *client) retryable() bool { return (c.replayable || c.q.Connect) && c.s.Limits.Retries > 0 }
 
 // retry picks the proxy for another attempt. It returns nil if none is allowed or free.
 func (c *client) retry() Lease { return c.pickRetry(true) }
@@ -124,8 +133,7 @@ func (c *client) awaitReplacement() Lease {
 			return lease
 		} else if lease != nil {
 			c.tried = append(c.tried, lease.ProxyID())
-			lease.Release()
-			c.s.wake()
+			c.release(lease)
 		}
 	}
 	return nil
@@ -166,7 +174,11 @@ func (c *client) connect(lease Lease) *way {
 		w.hurried = c.count <= c.s.Limits.Retries && c.routing.Stickiness.GetMode() != controlplanev1.Stickiness_MODE_STRICT &&
 			c.s.outliers.Distrusts(&c.advice, c.proxyID, c.kind(), c.count)
 		again := true
-		switch err := c.open(w, !slices.Contains(c.tried, c.proxyID)); {
+		err := c.open(w, !slices.Contains(c.tried, c.proxyID))
+		if c.paced != nil {
+			c.s.pauses.Connected(&c.paced.Request, c.proxyID)
+		}
+		switch {
 		case err != nil:
 			again = c.openFailed(w, err)
 		case c.confirmBinding(w):
@@ -180,7 +192,7 @@ func (c *client) connect(lease Lease) *way {
 		}
 		if w.hurried && c.last.status == http.StatusGatewayTimeout {
 			if c.next = c.pickRetry(false); c.next == nil { // no other proxy is free, so this one gets its full time
-				c.next, _ = c.s.Routes.PickProxy(c.routing, c.proxyID)
+				c.next, _ = c.pickProxy(c.routing, c.proxyID)
 				c.advice = outlier.Advice{}
 			}
 		}
@@ -216,7 +228,7 @@ func (c *client) openFailed(w *way, err error) bool {
 
 // failingStatus reports whether the response suggests trying another proxy.
 func (c *client) failingStatus(w *way) (outlier.Cause, bool) {
-	if slices.Contains(c.routing.BanStatuses, uint32(c.p.Status)) {
+	if c.isRefusal() {
 		return outlier.Ban, true
 	}
 	failed := false
@@ -254,7 +266,7 @@ func (c *client) outcome(w *way, stage controlplanev1.Outcome_Stage, class contr
 // whether the proxy or the target is at fault.
 func (c *client) fail(w *way, cause outlier.Cause, stage controlplanev1.Outcome_Stage, class controlplanev1.ErrorClass, status int) {
 	o := c.outcome(w, stage, class, status)
-	w.lease.Observe(o.Latency, false)
+	w.lease.Observe(o.Latency, cause == outlier.Ban) // a refusal must not slow the proxy down for other sites
 	c.tried, c.unlisted = append(c.tried, o.ProxyID), w.lease.Unlisted()
 	c.failedAttempt = c.count
 	c.failures = append(c.failures, outlier.Failure{Outcome: o, Cause: cause, Target: c.evidenceTarget(w), Version: w.at.version})
@@ -270,11 +282,14 @@ func (c *client) evidenceTarget(w *way) target.Target {
 
 func (s *Server) logEjection(o *worker.Outcome) {
 	s.Stats.Ejections.Add(1)
-	ban, scope := o.Verdict == controlplanev1.Outcome_VERDICT_BANNED, "gateway"
-	if ban {
-		scope = s.BanScope
+	message, scope := "proxy ejected", "gateway"
+	switch {
+	case o.SiteBan:
+		message, scope = "proxy suspended for one site", ScopeSite
+	case o.Verdict == controlplanev1.Outcome_VERDICT_BANNED:
+		message, scope = "proxy suspended for a routing", ScopeRouting
 	}
-	s.Log.Warn("proxy ejected", "proxy", o.ProxyID, "routing", o.Routing, "ban", ban, "duration", o.EjectedFor, "class", o.Class, "status", o.Status,
+	s.Log.Warn(message, "proxy", o.ProxyID, "routing", o.Routing, "duration", o.EjectedFor, "class", o.Class, "status", o.Status,
 		"site", o.TargetHost, "address", s.Address(o.ProxyID), "scope", scope)
 }
 
@@ -282,7 +297,7 @@ func (s *Server) logEjection(o *worker.Outcome) {
 func (c *client) settle(w *way) {
 	result := outlier.Result{
 		Routing: c.routing, Kind: c.kind(), Trial: c.trial, Advice: &c.advice, Failures: c.failures,
-		Site: c.q.Target, Method: c.q.Method, Page: c.page,
+		Site: c.q.Target, Host: c.site, Method: c.q.Method, Page: c.page.URL, Request: c.page.Request,
 	}
 	var o worker.Outcome
 	if w != nil && w.lease != nil {
@@ -299,6 +314,10 @@ func (c *client) settle(w *way) {
 				c.failures[i].Cause = outlier.Unrelated
 			}
 		}
+	}
+	c.finishRetries(result.ProxyID != "")
+	if result.Proof {
+		c.s.retries.Succeeded(c.page, result.ProxyID)
 	}
 	failures, restored := c.s.outliers.Record(&result)
 	for _, o := range failures {

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,6 +16,7 @@ import (
 	"golang.org/x/time/rate"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/pace"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker"
 	"github.com/dodona-project/dodona/sdk/worker/target"
@@ -22,10 +24,11 @@ import (
 
 const (
 	controlHost = "dodona.invalid" // requests for it are addressed to the gateway
-	banUsage    = "send POST http://" + controlHost + "/ban?url=URL&proxy=ID, where URL is the http:// or https:// address of the site; a sticky session may omit the proxy"
+	banUsage    = "send POST http://" + controlHost + "/ban?url=URL&proxy=ID, where URL is the http:// or https:// address of the site; a sticky session may omit the proxy; after a 429, add status=429&retry_after=HEADER"
 
 	defaultClientBan = 10 * time.Minute
-	banBurst         = 20 // reports; then one a second
+	unknownLatency   = 50 * time.Millisecond // spaces the tunnels after a reported pause
+	banBurst         = 20                    // reports; then one a second
 	maxBanLists      = 4096
 	maxSiteReports   = 1 << 16 // in all lists
 )
@@ -198,6 +201,10 @@ func (c *client) reportBan() *refusal {
 	if q.Target.Port == 0 {
 		return reject(http.StatusBadRequest, banUsage)
 	}
+	status := u.Query().Get("status")
+	if code, err := strconv.Atoi(cmp.Or(status, "403")); err != nil || http.StatusText(code) == "" {
+		return reject(http.StatusBadRequest, "status must be an HTTP status, such as 403 or 429")
+	}
 	routing, no := c.route(&q)
 	if no != nil {
 		return no
@@ -215,6 +222,8 @@ func (c *client) reportBan() *refusal {
 		return reject(http.StatusBadRequest, "this login has no sticky proxy: "+banUsage)
 	case !slices.Contains(c.s.Routes.Proxies(routing), ids[len(ids)-1]):
 		return reject(http.StatusNotFound, "the proxy is not in the routing for this URL")
+	case status == "429":
+		return c.reportPause(key, strings.Clone(q.Target.Host()), ids, u.Query().Get("retry_after"))
 	case !c.s.bans.add(key, site, ids, duration):
 		return reject(http.StatusTooManyRequests, "too many ban reports")
 	}
@@ -224,7 +233,7 @@ func (c *client) reportBan() *refusal {
 		}
 	})
 	c.proxyID = ids[len(ids)-1]
-	c.reportClientBan(strings.Clone(q.Target.Host()), ids, duration)
+	c.reportClientBan(strings.Clone(q.Target.Host()), ids, duration, c.s.BanScope == ScopeSite)
 	c.s.Log.Info("client reported a ban", "client", key.client, "routing", routing.Name, "proxy", c.proxyID, "duration", duration,
 		"site", q.Target.Host(), "address", c.s.Address(c.proxyID), "scope", c.s.BanScope)
 	why := fmt.Sprintf("this client avoids proxy %s in routing %s for %v", c.proxyID, routing.Name, duration)
@@ -234,14 +243,31 @@ func (c *client) reportBan() *refusal {
 	return &refusal{status: http.StatusOK, why: why}
 }
 
+// reportPause pauses proxies for the client that has got a 429 through them.
+func (c *client) reportPause(key sessionKey, site string, proxyIDs []string, retryAfter string) *refusal {
+	if !c.s.bans.add(key, "", nil, 0) { // only counts towards the rate limit
+		return &refusal{status: http.StatusTooManyRequests, token: "http_request_error", why: "too many ban reports"}
+	}
+	var pause time.Duration
+	for _, c.proxyID = range proxyIDs {
+		pause = c.s.pauses.Pause(pace.Pause{
+			Site: site, ProxyID: c.proxyID, Who: c.clientHash(), For: pace.RetryAfter(retryAfter, "", time.Now()), Latency: unknownLatency,
+		})
+	}
+	c.reportClientBan(site, proxyIDs, pause, true)
+	c.s.Log.Info("client reported a 429", "client", key.client, "routing", key.routing, "proxy", c.proxyID, "duration", pause,
+		"site", site, "address", c.s.Address(c.proxyID))
+	return &refusal{status: http.StatusOK, why: fmt.Sprintf("this client sends nothing to %s through proxy %s for %v", site, c.proxyID, pause.Round(time.Second))}
+}
+
 // reportClientBan passes a client's report on to the hosts.
-func (c *client) reportClientBan(site string, proxyIDs []string, duration time.Duration) {
+func (c *client) reportClientBan(site string, proxyIDs []string, duration time.Duration, oneSite bool) {
 	if !c.s.MarkRequests {
 		return
 	}
 	o := c.withoutAttempt()
 	o.Verdict, o.EjectedFor, o.TargetHost, o.ClientBan = controlplanev1.Outcome_VERDICT_BANNED, duration, site, true
-	o.SiteBan = c.s.BanScope == ScopeSite
+	o.SiteBan = oneSite
 	for _, o.ProxyID = range proxyIDs {
 		c.report(&o)
 	}

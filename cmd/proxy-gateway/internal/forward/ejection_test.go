@@ -81,7 +81,7 @@ func startMocks(t testing.TB, n int, change func(*forward.Options, *rule)) *mock
 		p.mocks, servers = append(p.mocks, m), append(servers, s)
 	}
 	p.rule = through(t, servers...)
-	p.rule.turn, p.rule.BanStatuses = &atomic.Int64{}, []uint32{429}
+	p.rule.turn, p.rule.BanStatuses = &atomic.Int64{}, []uint32{418}
 	p.gateway = start(t, func(o *forward.Options) {
 		unhurried(o)
 		o.Ejection.Now = func() time.Time { return time.Unix(1e9, p.clock.Load()) }
@@ -136,7 +136,7 @@ func (p *mockPool) changes(m *mock) string {
 
 func TestBadProxyLeavesRotationAndReturns(t *testing.T) {
 	systest.Long(t)
-	for name, fault := range map[string]int64{"drops": drops, "hangs": hangs, "502": 502, "429": 429, "407": 407} {
+	for name, fault := range map[string]int64{"drops": drops, "hangs": hangs, "502": 502, "403": 403, "418": 418, "407": 407} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			p := startMocks(t, 3, func(o *forward.Options, _ *rule) {
@@ -162,28 +162,33 @@ func TestBadProxyLeavesRotationAndReturns(t *testing.T) {
 }
 
 func TestEjectionBacksOff(t *testing.T) {
-	p := startMocks(t, 3, func(o *forward.Options, _ *rule) { o.Ejection.MaxDuration = 30 * time.Second })
-	bad := p.mocks[0]
-	for _, step := range []struct{ seconds, fault, failed int64 }{
-		{0, 502, 3}, {9, 502, 3}, {1, 502, 4}, {19, 502, 4}, {1, 502, 5}, {30, 0, 5}, {0, 502, 8}, {30, 0, 8}, {60, 0, 8}, {0, 502, 11},
+	for fault, want := range map[int64]string{
+		407: "EJECTED 10s, EJECTED 20s, EJECTED 30s, RESTORED 0s, EJECTED 30s, RESTORED 0s, EJECTED 10s",
+		502: "BANNED 10s, BANNED 20s, BANNED 30s, BANNED 30s, BANNED 10s", // for the one site
 	} {
-		bad.fault.Store(step.fault)
-		p.clock.Add(step.seconds * int64(time.Second))
-		if got := p.repeat(20, getShop); got[""] > 0 || bad.failed.Load() != step.failed {
-			t.Fatalf("%+v: responses %v, %d failed attempts", step, got, bad.failed.Load())
+		p := startMocks(t, 3, func(o *forward.Options, _ *rule) { o.Ejection.MaxDuration = 30 * time.Second })
+		bad := p.mocks[0]
+		for _, step := range []struct{ seconds, fault, failed int64 }{
+			{0, fault, 3}, {9, fault, 3}, {1, fault, 4}, {19, fault, 4}, {1, fault, 5}, {30, 0, 5}, {0, fault, 8}, {30, 0, 8}, {60, 0, 8}, {0, fault, 11},
+		} {
+			bad.fault.Store(step.fault)
+			p.clock.Add(step.seconds * int64(time.Second))
+			if got := p.repeat(20, getShop); got[""] > 0 || bad.failed.Load() != step.failed {
+				t.Fatalf("%+v: responses %v, %d failed attempts", step, got, bad.failed.Load())
+			}
 		}
-	}
-	if got, want := p.changes(bad), "EJECTED 10s, EJECTED 20s, EJECTED 30s, RESTORED 0s, EJECTED 30s, RESTORED 0s, EJECTED 10s"; got != want {
-		t.Errorf("reported %s, want %s", got, want)
-	}
-	p.view.set(&rule{Routing: p.rule.Routing, proxies: p.rule.proxies[:1]})
-	p.Changed()
-	if got := p.do(getShop); got.body != "mock" {
-		t.Errorf("the only remaining proxy was not used: %+v", got)
-	}
-	p.view.set()
-	if p.Changed(); p.Ejected() != 0 {
-		t.Error("a removed proxy still counts as ejected")
+		if got := p.changes(bad); got != want {
+			t.Errorf("reported %s, want %s", got, want)
+		}
+		p.view.set(&rule{Routing: p.rule.Routing, proxies: p.rule.proxies[:1]})
+		p.Changed()
+		if p.do(getShop); bad.failed.Load() == 11 {
+			t.Error("the only remaining proxy was not used")
+		}
+		p.view.set()
+		if p.Changed(); p.Ejected() != 0 {
+			t.Error("a removed proxy still counts as ejected")
+		}
 	}
 }
 
@@ -208,7 +213,7 @@ func TestTunnelsDoNotHideDroppedRequests(t *testing.T) {
 	}
 	p.clock.Add(int64(10 * time.Second))
 	p.repeat(3, connectShop)
-	if got := p.changes(p.mocks[0]); got != "EJECTED 10s" {
+	if got := p.changes(p.mocks[0]); got != "BANNED 10s" {
 		t.Errorf("reported %q", got)
 	}
 }
@@ -226,7 +231,7 @@ func TestDeadTargetBlamesNoProxy(t *testing.T) {
 		}
 	}
 	// An outage that ends.
-	for _, fault := range []int64{502, 0, 429, 0} {
+	for _, fault := range []int64{502, 0, 418, 0, 403, 0} {
 		for _, m := range p.mocks {
 			m.fault.Store(fault)
 		}
@@ -247,17 +252,17 @@ func TestBanAppliesToOneRouting(t *testing.T) {
 	other := &rule{Routing: worker.Routing{Name: "other", OnUnavailable: fail}, proxies: p.rule.proxies}
 	other.match = func(q *worker.Request) bool { return q.Target.Name == "other.example" }
 	p.view.set(other, p.rule)
-	p.mocks[0].fault.Store(429)
+	p.mocks[0].fault.Store(418)
 	if got := p.repeat(6, getShop); got[""] > 0 || p.mocks[0].failed.Load() != 1 || p.changes(p.mocks[0]) != "BANNED 1h0m0s" {
 		t.Errorf("responses %v, reported %q", got, p.changes(p.mocks[0]))
 	}
-	if got := p.do(strings.ReplaceAll(getShop, "shop.", "other.")); got.status != 429 {
+	if got := p.do(strings.ReplaceAll(getShop, "shop.", "other.")); got.status != 418 {
 		t.Errorf("a routing without ban statuses got %+v", got)
 	}
 }
 
 func TestPOSTIsNeverResent(t *testing.T) {
-	for _, fault := range []int64{drops, 502, 429, 407} {
+	for _, fault := range []int64{drops, 502, 403, 418, 407} {
 		p := startMocks(t, 2, nil)
 		p.repeat(4, getShop)
 		p.mocks[0].fault.Store(fault)

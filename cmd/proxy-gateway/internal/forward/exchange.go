@@ -92,7 +92,7 @@ func (c *client) exchange() bool {
 	}
 	var last ending
 	if no == nil {
-		c.status, c.p.ProxyID = c.p.Status, c.proxyID
+		c.status, c.p.ProxyID, c.refused = c.p.Status, c.proxyID, c.isRefusal()
 		c.s.Stats.Led[min(c.status, 599)].Add(1)
 		if c.status == http.StatusSwitchingProtocols {
 			c.w.Append(func(to []byte) []byte { return append(c.p.Append(to, 1, false), r.Buffered()...) })
@@ -234,7 +234,7 @@ func (c *client) relay(w *way, r *wire.Reader, up *upload) ending {
 	if err := wire.Copy(&c.w, r, p.Length, plain, nil); err != nil {
 		end.broken, end.close, c.problem = true, true, "http_response_incomplete"
 		if broken := (*wire.Broken)(nil); w.lease != nil && errors.As(err, &broken) && !broken.Writing {
-			c.s.outliers.Doubt(w.at.proxyID, w.at.version, outlier.Plain)
+			c.s.outliers.Doubt(w.routing, c.site, w.at.proxyID, w.at.version, outlier.Plain)
 		}
 	}
 	return end

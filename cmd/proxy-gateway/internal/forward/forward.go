@@ -7,7 +7,7 @@
 // queues for one (package wait), opens or reuses a connection, copies the data and releases
 // the proxy. A request that may have been delivered is retried only if it is idempotent and
 // fully buffered, and a tunnel only if it has carried no more than a TLS ClientHello. Package
-// outlier keeps failing proxies out of rotation.
+// outlier keeps failing proxies out of rotation, and package pace slows down for a site.
 //
 // Each client connection has one goroutine, and a second while it sends a body. Tunnels run on
 // the event loops of package socket. Every slow step has a timeout, and none calls the host or
@@ -30,6 +30,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/internal/socket"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/accesslog"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/outlier"
+	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/pace"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/wait"
 	"github.com/dodona-project/dodona/internal/process/backoff"
 	"github.com/dodona-project/dodona/sdk/worker"
@@ -151,6 +152,9 @@ type Server struct {
 	sticky   sticky
 	bans     clientBans
 	outliers *outlier.Detector
+	pauses   *pace.Table
+	retries  *pace.Retries
+	paused   *wait.Queue // requests that wait for the end of a pause
 	queuesMu sync.RWMutex
 	queues   map[string]*wait.Queue // by routing
 
@@ -182,6 +186,7 @@ func New(o Options) *Server {
 	s.bans.lists = map[sessionKey]*banList{}
 	o.Ejection.BanBySite = o.BanScope == ScopeSite
 	s.outliers = outlier.New(o.Ejection, o.Routes.Proxies)
+	s.pauses, s.retries, s.paused = pace.NewTable(time.Now), pace.NewRetries(time.Now), wait.New(o.Limits.Waiting)
 	if s.Address == nil {
 		s.Address = func(string) string { return "" }
 	}
@@ -195,7 +200,9 @@ func New(o Options) *Server {
 func (s *Server) Ejected() int64 { return s.outliers.Ejected() }
 
 // EvictedBans counts the bans that were removed because their table was full.
-func (s *Server) EvictedBans() int64 { return s.outliers.Evicted() + s.bans.evicted.Load() }
+func (s *Server) EvictedBans() int64 {
+	return s.outliers.Evicted() + s.bans.evicted.Load() + s.pauses.Evicted()
+}
 
 // Serve takes connections until the listener is closed. It is fastest with a
 // socket.Listener.
@@ -259,6 +266,7 @@ func (s *Server) forget(c *client) {
 func (s *Server) Changed() {
 	s.idle.retain()
 	s.bans.prune()
+	s.pauses.Prune()
 	s.outliers.Retain(s.Routes.Current)
 	s.queuesMu.RLock()
 	defer s.queuesMu.RUnlock()

@@ -3,20 +3,16 @@ package forward
 import (
 	"context"
 	"errors"
-	"hash/maphash"
 	"net"
 	"net/netip"
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/socket"
-	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/wait"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 	"github.com/dodona-project/dodona/sdk/worker/upstream"
 )
-
-var pageSeed = maphash.MakeSeed()
 
 // way is an open connection on which the request goes to its target.
 type way struct {
@@ -105,9 +101,7 @@ func (c *client) forbidden(to target.Target, err error) *refusal {
 // lead finds a way for the request, or says what the client is answered.
 func (c *client) lead() (w *way, no *refusal) {
 	c.query = worker.Request{Target: c.q.Target, Method: c.q.Method, Client: c.name, ClientIP: c.ip, Sticky: c.session, Header: c.header, Labels: c.labels}
-	if !c.q.Connect {
-		c.page = maphash.String(pageSeed, c.q.Method) + maphash.Bytes(pageSeed, c.q.Path)
-	}
+	c.identify()
 	if c.routing, c.addresses, no = c.rule(&c.query); no != nil {
 		return nil, no
 	}
@@ -129,92 +123,6 @@ func (c *client) lead() (w *way, no *refusal) {
 		c.settle(nil)
 	}
 	return w, no
-}
-
-// acquire picks or waits for the first proxy. It returns neither a lease nor a refusal if
-// the request may go direct.
-func (c *client) acquire() (Lease, *refusal) {
-	queued := c.routing.OnUnavailable == controlplanev1.OnUnavailable_ON_UNAVAILABLE_WAIT
-	if !queued || c.s.queue(c.routing.Name).Len() == 0 {
-		switch lease, why := c.choose(c.routing); {
-		case lease != nil, why != stickyLost && c.routing.OnUnavailable == controlplanev1.OnUnavailable_ON_UNAVAILABLE_DIRECT:
-			return lease, nil
-		case why.final() || !queued:
-			return nil, why.refusal()
-		}
-	}
-	lease, no := c.wait(&c.query, c.routing)
-	if no != nil {
-		return nil, no
-	}
-	routing, addresses, no := c.rule(&c.query) // the policy may have changed
-	if no == nil && routing.Name != c.routing.Name {
-		no = unavailable("the routing changed while this request waited for a proxy")
-	}
-	if no != nil {
-		lease.Release()
-		c.s.wake()
-		return nil, no
-	}
-	c.routing, c.addresses = routing, addresses
-	return lease, nil
-}
-
-// wait queues the request until a proxy is free.
-func (c *client) wait(q *worker.Request, routing *worker.Routing) (lease Lease, no *refusal) {
-	ctx, cancel := context.WithTimeout(c.ctx, routing.WaitTimeout)
-	defer cancel()
-	left := false
-	stop := c.watch(0, hungUp, func() {
-		left = true
-		cancel()
-	})
-	c.s.Stats.Waiting.Add(1)
-	name, changed, why := routing.Name, false, allFull
-	lane := c.sessionKey(routing).client
-	if routing.Stickiness.GetMode() == controlplanev1.Stickiness_MODE_STRICT {
-		lane += ":" + c.session // each waits for its own proxy
-	}
-	err := c.s.queue(name).Wait(ctx, lane, func() wait.Result {
-		now, ready := c.s.Routes.Route(q)
-		if changed = !ready || now == nil || now.Name != name; changed {
-			return wait.Served
-		}
-		switch lease, why = c.choose(now); {
-		case lease != nil || why.final():
-			return wait.Served
-		case c.bound(now):
-			return wait.Passed
-		}
-		return wait.Nothing
-	})
-	c.s.Stats.Waiting.Add(-1)
-	stop()
-	switch {
-	case (left || c.ctx.Err() != nil) && lease != nil:
-		lease.Release()
-		c.s.wake()
-		return nil, &refusal{silent: true, close: true}
-	case left || c.ctx.Err() != nil:
-		return nil, &refusal{silent: true, close: true}
-	case errors.Is(err, wait.ErrFull):
-		return nil, unavailable("no proxy is free, and " + err.Error())
-	case err != nil:
-		if why != allFull || len(c.s.Routes.Proxies(routing)) == 0 { // it may never have had its turn
-			why = noneHealthy
-		}
-		no = why.refusal()
-		no.why = "timed out waiting for a proxy: " + no.why
-		return nil, no
-	case lease == nil && why.final():
-		return nil, why.refusal()
-	case changed:
-		if _, _, no := c.rule(q); no != nil {
-			return nil, no
-		}
-		return nil, unavailable("the routing changed while this request waited for a proxy")
-	}
-	return lease, nil
 }
 
 // fallBack goes without a proxy where the routing still says so. That there was none may

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -71,6 +72,7 @@ type exits struct {
 	mockPool
 	mode    failureMode
 	refused []atomic.Bool
+	served  sync.Map // the indexes of the exits that have reached a site
 }
 
 func startExits(t *testing.T, n int, mode failureMode, strategy donav1.Algorithm, change func(*forward.Options)) *exits {
@@ -107,6 +109,9 @@ func (e *exits) serve(c net.Conn, exit int) {
 		return
 	}
 	refused := e.refused[exit].Load() && !strings.HasPrefix(q.Host, "other.")
+	if !refused {
+		e.served.Store(exit, true)
+	}
 	switch {
 	case refused, strings.Contains(q.RequestURI, "/broken"), strings.HasPrefix(q.Host, "broken."):
 		_, _ = io.WriteString(c, e.mode.response)

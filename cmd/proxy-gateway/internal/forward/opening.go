@@ -264,7 +264,7 @@ func (t *tunnel) failure(data []byte, err error) bool {
 	cause := outlier.Unknown
 	if at := t.w.at; t.replaying && !t.w.hurried && t.c.s.outliers.Proven(at.proxyID, outlier.Tunnel) {
 		cause = outlier.Unrelated // the target may have stalled until the replay
-		t.c.s.outliers.Doubt(at.proxyID, at.version, outlier.Tunnel)
+		t.c.s.outliers.Doubt(t.w.routing, t.c.site, at.proxyID, at.version, outlier.Tunnel)
 	}
 	t.c.fail(t.w, cause, controlplanev1.Outcome_STAGE_TUNNEL, class, 0)
 	t.w.failed = class

@@ -135,7 +135,7 @@ func TestClientHelloIsReplayed(t *testing.T) {
 			if sent++; got.body != page || posts.Load() != sent {
 				t.Errorf("%s, %v: %d bytes, error %v, %d of %d POSTs delivered", name, protocol, len(got.body), got.err, posts.Load(), sent)
 			}
-			if seen := g.seen(); len(seen) != 1 || !strings.HasPrefix(seen[0], "TUNNEL") || name != "silent" && len(g.blamed()) != 1 {
+			if seen := g.seen(); len(seen) != 1 || !strings.HasPrefix(seen[0], "TUNNEL") || len(g.blamed()) != 0 {
 				t.Errorf("%s, %v: reported %v, blamed %v", name, protocol, seen, g.blamed())
 			}
 			_ = conn.Close()

@@ -19,12 +19,12 @@ func (c *client) repeatTried() Lease {
 		return nil
 	}
 	for i, f := range c.failures {
-		ejected, banned := c.s.outliers.Excluded(c.routing, f.ProxyID)
+		ejected, banned := c.s.outliers.Excluded(c.routing, c.site, f.ProxyID)
 		excluded := ejected || banned || c.isBanned(f.ProxyID)
 		if excluded || !mayDependOnExit(f) {
 			continue
 		}
-		if lease, _ := c.s.Routes.PickProxy(c.routing, f.ProxyID); lease != nil {
+		if lease, _ := c.pickProxy(c.routing, f.ProxyID); lease != nil {
 			c.report(&f.Outcome)
 			c.failures = slices.Delete(c.failures, i, i+1)
 			return lease

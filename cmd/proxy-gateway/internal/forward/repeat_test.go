@@ -47,12 +47,12 @@ func TestSingleEndpointIsRetried(t *testing.T) {
 		"a rejected login":          {connectShop, "HTTP/1.1 407 No", 2, 502, 1},
 		"a denied target":           {connectShop, "HTTP/1.1 403 No", 2, 502, 1},
 		"the proxy's timeout":       {getShop, "HTTP/1.1 504 No", 2, 504, 1},
-		"a ban":                     {getShop, "HTTP/1.1 429 No", 2, 429, 1},
+		"a ban":                     {getShop, "HTTP/1.1 418 No", 2, 418, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			endpoint := rotatingEndpoint(t, c.failure)
 			r := through(t, endpoint)
-			r.BanStatuses = []uint32{429}
+			r.BanStatuses = []uint32{418}
 			g := start(t, func(o *forward.Options) {
 				unhurried(o)
 				o.Limits.Retries = c.retries

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/wire"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/outlier"
@@ -52,10 +53,19 @@ func (c *client) attempt(w *way, r *wire.Reader) (up *upload, no *refusal, next 
 		}
 	}
 	c.fail(w, cause, headers, class, status)
+	var pause time.Duration
+	if cause == outlier.Ban {
+		pause = c.noteRefusal(w)
+	}
 	if again {
 		// w stays open: without another connection, the client gets this response.
 		c.undoBinding(w, false)
-		if next = c.connect(c.retry()); next != nil {
+		if cause == outlier.Ban {
+			next, no = c.retryRefused(w, pause)
+		} else {
+			next = c.connect(c.retry())
+		}
+		if next != nil {
 			return nil, nil, next
 		}
 		c.use(w.conn.Conn)

@@ -11,32 +11,26 @@ import (
 	"github.com/dodona-project/dodona/sdk/worker/upstream"
 )
 
+// restrict looks up what keeps the request from some proxies, before a pick.
+func (c *client) restrict(routing *worker.Routing) {
+	c.banned, c.siteBans = c.s.bans.of(c.clientKey(routing)), c.s.outliers.SiteBans(routing, c.site)
+	c.pace(routing)
+}
+
 // rotate picks a proxy by the routing's plan, or an ejected one that is due for a trial. It
 // offers the plan the preferred proxies, then those that are not excluded, then all.
 func (c *client) rotate(routing *worker.Routing) (Lease, shortage) {
 	first, retryable := c.count == 0, c.replayable || c.q.Connect
 	if first && c.trial.ProxyID() == "" {
-		c.trial = c.s.outliers.Trial(routing, c.kind(), retryable, c.isBanned)
-		if c.trial.ProxyID() == "" {
-			c.trial = c.s.outliers.SiteTrial(routing, c.q.Target, c.kind(), retryable, c.hasReported)
-		}
-		if c.trial.ProxyID() != "" {
-			if lease, _ := c.s.Routes.PickProxy(routing, c.trial.ProxyID()); lease != nil {
-				c.s.outliers.Advise(&c.advice, routing, c.kind(), outlier.Retry, retryable)
-				return lease, 0
-			}
+		if lease := c.pickTrial(routing, retryable); lease != nil {
+			return lease, 0
 		}
 	}
-	c.s.outliers.Advise(&c.advice, routing, c.kind(), c.nextAttempt(), retryable)
+	c.s.outliers.Advise(&c.advice, routing, c.site, c.kind(), c.nextAttempt(), retryable)
 	if c.ipv6Only || c.q.Target.Addr.Is6() {
 		c.unable = routing.IPv4Only
 	}
-	var lease Lease
-	if !first {
-		lease = c.takeDetour(routing)
-	} else if !retryable || c.s.Limits.Retries < 0 {
-		lease = c.avoidStuck(routing)
-	}
+	lease := c.steer(routing)
 	if lease != nil {
 		return lease, 0
 	}
@@ -45,42 +39,97 @@ func (c *client) rotate(routing *worker.Routing) (Lease, shortage) {
 		c.accept = c.accepts
 	}
 	if c.picky = c.advice.Selective(); c.picky {
-		lease, _ = c.s.Routes.Pick(routing, &c.query, c.tried, c.accept)
+		lease, _ = c.pick(routing, c.tried, c.accept)
 	}
 	if c.picky = false; lease == nil && excludes {
-		lease, full = c.s.Routes.Pick(routing, &c.query, c.tried, c.accept)
+		lease, full = c.pick(routing, c.tried, c.accept)
 	}
-	if lease == nil && !full && (first || !excludes) { // an excluded proxy is better than none
-		lease, full = c.s.Routes.Pick(routing, &c.query, c.tried, nil)
+	// An excluded proxy is better than none, but not better than one that is only busy or paused.
+	lastResort := first && !full && !c.paced.delayed()
+	if lease == nil && (!excludes || lastResort) {
+		lease, full = c.pick(routing, c.tried, nil)
 	}
 	switch {
+	case lease != nil:
+		return lease, 0
 	case full:
 		return nil, allFull
-	case lease == nil && first && routing.AllDenied:
+	case c.paced.delayed():
+		return nil, allPaused
+	case first && routing.AllDenied:
 		return nil, allDenied
 	}
-	return lease, noneHealthy
+	return nil, noneHealthy
+}
+
+// pickTrial returns an excluded proxy that is due for a trial, or nil.
+func (c *client) pickTrial(routing *worker.Routing, retryable bool) Lease {
+	if c.s.outliers.Ejected() == 0 {
+		return nil
+	}
+	var selected []string // by the request's labels
+	unusable := func(proxyID string) bool {
+		if selected == nil && routing != routing.Whole() {
+			selected = c.s.Routes.Proxies(routing)
+		}
+		outside := routing != routing.Whole() && !slices.Contains(selected, proxyID)
+		paused := c.paced != nil && c.s.pauses.Delay(&c.paced.Request, proxyID).For > 0
+		return outside || paused || c.hasReported(proxyID)
+	}
+	c.trial = c.s.outliers.Trial(routing, c.site, c.kind(), retryable, func(id string) bool { return c.isBanned(id) || unusable(id) })
+	if c.trial.ProxyID() == "" {
+		c.trial = c.s.outliers.SiteTrial(routing, c.site, c.kind(), retryable, unusable)
+	}
+	if c.trial.ProxyID() == "" {
+		return nil
+	}
+	lease, _ := c.pickProxy(routing, c.trial.ProxyID())
+	if lease != nil {
+		c.s.outliers.Advise(&c.advice, routing, c.site, c.kind(), outlier.Retry, retryable)
+	}
+	return lease
+}
+
+// steer picks a proxy if recent failures at the site speak against the plan's choice.
+func (c *client) steer(routing *worker.Routing) (lease Lease) {
+	first, banned := c.count == 0, c.afterBan()
+	if banned {
+		lease = c.pickWitness(routing)
+	}
+	switch {
+	case lease != nil:
+	case !first:
+		lease = c.takeDetour(routing)
+	case !c.retryable():
+		lease = c.avoidStuck(routing)
+	}
+	onlyChance := first && c.replayable && c.s.retries.Spent(c.page)
+	if lease == nil && (banned || onlyChance) {
+		lease = c.avoidRefusers(routing)
+	}
+	return lease
 }
 
 // takeDetour picks a retry's proxy if earlier requests have failed through several. The last
 // attempt uses one that is known to work, and the others those that have not failed.
 func (c *client) takeDetour(routing *worker.Routing) (lease Lease) {
-	detour, witness := c.s.outliers.Detour(routing, c.kind(), c.q.Target, c.page)
+	detour, witness := c.s.outliers.Detour(routing, c.kind(), c.q.Target, c.page.URL)
 	if detour == nil {
 		return nil
 	}
 	known := witness != "" && !slices.Contains(c.tried, witness)
 	known = known && c.accepts(witness) && c.s.outliers.Credible(&c.advice, witness, c.kind())
-	if known && c.count >= c.s.Limits.Retries {
-		lease, _ = c.s.Routes.PickProxy(routing, witness)
+	last := c.count >= c.s.Limits.Retries || c.afterBan()
+	if known && last {
+		lease, _ = c.pickProxy(routing, witness)
 	}
 	c.detour, c.picky = detour, c.advice.Selective()
 	if lease == nil && c.picky {
-		lease, _ = c.s.Routes.Pick(routing, &c.query, c.tried, c.accepts)
+		lease, _ = c.pick(routing, c.tried, c.accepts)
 	}
 	c.picky = false
 	if lease == nil && !(known && c.advice.Selective()) {
-		lease, _ = c.s.Routes.Pick(routing, &c.query, c.tried, c.accepts)
+		lease, _ = c.pick(routing, c.tried, c.accepts)
 	}
 	c.detour = nil
 	if lease == nil && !known {
@@ -90,23 +139,28 @@ func (c *client) takeDetour(routing *worker.Routing) (lease Lease) {
 }
 
 // avoidStuck picks the proxy for a request without retries, if some keep failing its page.
-func (c *client) avoidStuck(routing *worker.Routing) (lease Lease) {
+func (c *client) avoidStuck(routing *worker.Routing) Lease {
 	to := c.q.Target
 	if len(c.addresses) > 0 {
 		to = target.Target{Addr: c.addresses[0].Addr(), Port: c.addresses[0].Port()}
 	}
-	stuck := c.s.outliers.Stuck(routing, c.kind(), to, c.page)
+	stuck := c.s.outliers.Stuck(routing, c.kind(), to, c.page.URL, c.page.Request)
 	if len(stuck) == 0 {
 		return nil
 	}
-	stuck = append(stuck, c.tried...)
+	return c.pickExcept(routing, stuck)
+}
+
+// pickExcept picks a proxy that is neither excluded, tried nor listed, and a preferred one if it can.
+func (c *client) pickExcept(routing *worker.Routing, proxyIDs []string) (lease Lease) {
+	skip := slices.Concat(proxyIDs, c.tried)
 	c.picky = c.advice.Selective()
 	if c.picky {
-		lease, _ = c.s.Routes.Pick(routing, &c.query, stuck, c.accepts)
+		lease, _ = c.pick(routing, skip, c.accepts)
 	}
 	c.picky = false
 	if lease == nil {
-		lease, _ = c.s.Routes.Pick(routing, &c.query, stuck, c.accepts)
+		lease, _ = c.pick(routing, skip, c.accepts)
 	}
 	return lease
 }
@@ -116,8 +170,8 @@ func (c *client) nextAttempt() outlier.Attempt {
 	switch {
 	case c.count == 0:
 		return outlier.First
-	case c.count == 1 && c.s.Limits.Retries > 1 && len(c.failures) == 1 && c.failures[0].Cause == outlier.Ban:
-		return outlier.AfterBan
+	case c.count < c.s.Limits.Retries && c.wasPaused(c.proxyID):
+		return outlier.AfterPause
 	}
 	return outlier.Retry
 }
@@ -129,8 +183,10 @@ func (c *client) accepts(proxyID string) bool {
 		return false
 	case c.picky && !c.s.outliers.Prefers(&c.advice, proxyID):
 		return false
+	case c.detour != nil && c.s.outliers.Bypasses(c.detour, proxyID):
+		return false
 	}
-	return c.detour == nil || !c.s.outliers.Bypasses(c.detour, proxyID)
+	return c.ready(proxyID)
 }
 
 // patience is the least time that a proxy gets before another one takes over: 2 s by default.

@@ -50,8 +50,8 @@ func TestHealthyPoolSpreadsItsLoad(t *testing.T) {
 	}
 }
 
-// A site that bans one exit should not see the previous exit again before the others.
-func TestBanKeepsTheRotationInOrder(t *testing.T) {
+// A site that pauses one exit should not see the previous exit again before the others.
+func TestPauseKeepsTheRotationInOrder(t *testing.T) {
 	for banned := range 4 {
 		p := startMocks(t, 4, nil)
 		p.mocks[banned].fault.Store(429)
@@ -69,7 +69,7 @@ func TestLastAttemptAfterBansUsesAProvenProxy(t *testing.T) {
 	for _, retries := range []int{1, 2} {
 		p := startMocks(t, 20, func(o *forward.Options, _ *rule) { o.Limits.Retries = retries })
 		for _, m := range p.mocks[1:] {
-			m.fault.Store(429)
+			m.fault.Store(403)
 		}
 		if got := p.repeat(30, getShop); got[p.mocks[0].id] != 30 {
 			t.Errorf("%d retries: responses %v", retries, got)
@@ -87,7 +87,7 @@ func TestErrorStatusOfAnUnprovenProxy(t *testing.T) {
 	for _, m := range p.mocks {
 		m.fault.Store(404)
 	}
-	if got := p.repeat(12, getShop); got[""] != 12 || len(p.blamed()) != 1 {
+	if got := p.repeat(12, getShop); got[""] != 12 || len(p.blamed()) != 0 {
 		t.Fatalf("responses %v, blamed %v", got, p.blamed())
 	}
 	p.mocks[0].fault.Store(0)

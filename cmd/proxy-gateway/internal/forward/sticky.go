@@ -125,7 +125,7 @@ func (c *client) bound(routing *worker.Routing) (bound bool) {
 
 // choose picks the request's sticky proxy, or the next one in rotation.
 func (c *client) choose(routing *worker.Routing) (lease Lease, why shortage) {
-	c.banned, c.siteBans = c.s.bans.of(c.clientKey(routing)), c.s.outliers.SiteBans(routing, c.q.Target)
+	c.restrict(routing)
 	if !c.withBinding(routing, func(b *binding, strict bool) { lease, why = c.chooseSticky(routing, b, strict) }) {
 		return c.rotate(routing)
 	}
@@ -137,16 +137,19 @@ func (c *client) chooseSticky(routing *worker.Routing, b *binding, strict bool) 
 		if lease = c.rebind(routing, b); lease != nil {
 			return lease, why
 		}
+		c.pace(routing) // forget the delays of the other proxies
 	}
 	if b != nil {
-		ejected, banned := c.s.outliers.Excluded(routing, b.proxyID)
+		ejected, banned := c.s.outliers.Excluded(routing, c.site, b.proxyID)
 		banned = banned || c.isBanned(b.proxyID)
 		failed := slices.Contains(c.tried, b.proxyID)
 		gone := !failed && (ejected || banned && !strict)
 		if !gone && !failed {
-			lease, gone = c.s.Routes.PickProxy(routing, b.proxyID)
+			lease, gone = c.pickProxy(routing, b.proxyID)
 		}
 		switch {
+		case c.paced.delayed():
+			return c.waitOrMove(routing, b, strict)
 		case lease != nil, !gone && strict:
 			return lease, allFull
 		case !gone:
@@ -161,6 +164,14 @@ func (c *client) chooseSticky(routing *worker.Routing, b *binding, strict bool) 
 		c.s.sticky.add(c.sessionKey(routing), lease.ProxyID(), routing.Stickiness)
 	}
 	return lease, why
+}
+
+// waitOrMove keeps a session on its paused proxy if the request can wait for it.
+func (c *client) waitOrMove(routing *worker.Routing, b *binding, strict bool) (Lease, shortage) {
+	if strict || c.paced.mayWait(routing, c.paced.delay.For) {
+		return nil, allPaused
+	}
+	return c.rebind(routing, b), allPaused
 }
 
 // rebind binds a session to another proxy. If none is free, it returns nil and the session stays.

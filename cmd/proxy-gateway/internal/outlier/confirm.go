@@ -46,14 +46,23 @@ type suspect struct {
 func (s *suspect) refutedBy(res *Result) bool {
 	evaluated := s.excused && s.outlasted
 	unrelated := s.methodOnly && res.Method != s.method
-	return !evaluated && !unrelated && s.failed(res.Page)
+	stillRefused := s.last.Cause == Ban && !res.Proof
+	return !evaluated && !unrelated && !stillRefused && s.failed(res.Page, res.Request)
 }
 
-func (s *suspect) failed(page uint64) bool { return s.anyPage || slices.Contains(s.pages, page) }
+func (s *suspect) failed(page, request uint64) bool {
+	if s.last.needsSameRequest() {
+		return slices.Contains(s.pages, request)
+	}
+	return s.anyPage || slices.Contains(s.pages, page)
+}
+
+// needsSameRequest reports whether the site may have refused the credentials or the body.
+func (f *Failure) needsSameRequest() bool { return f.Cause == Ban && !f.ByURL }
 
 // Stuck lists the proxies that keep failing a page while no other reaches its target. A request that
 // cannot be retried should use another, or a strategy that always picks them would never find out.
-func (d *Detector) Stuck(routing *worker.Routing, kind Kind, to target.Target, page uint64) (proxyIDs []string) {
+func (d *Detector) Stuck(routing *worker.Routing, kind Kind, to target.Target, page, request uint64) (proxyIDs []string) {
 	if !d.tracking.Load() {
 		return nil
 	}
@@ -61,7 +70,7 @@ func (d *Detector) Stuck(routing *worker.Routing, kind Kind, to target.Target, p
 	defer d.mu.Unlock()
 	for _, s := range d.unconfirmed[place{routing.Name, kind, to}] {
 		repeated := s.count >= stuckAfter || s.excused
-		if repeated && !s.outlasted && s.failed(page) {
+		if repeated && !s.outlasted && s.failed(page, request) {
 			proxyIDs = append(proxyIDs, s.last.ProxyID)
 		}
 	}
@@ -84,14 +93,20 @@ func (d *Detector) suspect(res *Result, f Failure, now time.Time) {
 		d.unconfirmed[at] = list
 		d.suspects++
 	}
-	s := list[i]
+	s, page := list[i], res.Page
+	if f.needsSameRequest() {
+		page = res.Request
+	}
+	if s.last.Cause != f.Cause || s.last.ByURL != f.ByURL {
+		*s = suspect{}
+	}
 	s.last, s.at, s.outlasted = f, now, false
 	s.method, s.methodOnly = res.Method, s.methodOnly && s.method == res.Method
 	s.count++
-	if !slices.Contains(s.pages, res.Page) {
-		s.pages = append(s.pages[max(len(s.pages)+1-enoughPages, 0):], res.Page)
+	if !slices.Contains(s.pages, page) {
+		s.pages = append(s.pages[max(len(s.pages)+1-enoughPages, 0):], page)
 	}
-	pageWorks := res.ProxyID != "" // at another address
+	pageWorks := res.ProxyID != "" && res.Target != f.Target // at another address
 	s.anyPage = pageWorks || f.Stage != controlplanev1.Outcome_STAGE_RESPONSE_HEADERS || s.ownPages(list) == enoughPages
 	for other := range d.unconfirmed { // in random order
 		if d.suspects <= maxSuspects {

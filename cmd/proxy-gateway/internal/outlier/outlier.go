@@ -2,9 +2,10 @@
 // keeps them out of one gateway's rotation until a trial request succeeds. While many fail, it
 // steers requests to the proxies that are known to work.
 //
-// Most failures could be the proxy's or the target's. They count against a proxy only when
-// another proxy reaches the same target. The package changes no state in the control plane: it
-// adds its verdicts to the outcomes that the gateway reports.
+// Most failures could be the proxy's or the target's. They count only when another proxy reaches
+// the same target, and then suspend the proxy for that site; pairs.go says when it is ejected
+// from all. The package changes no state in the control plane: it adds its verdicts to the
+// outcomes that the gateway reports.
 package outlier
 
 import (
@@ -47,6 +48,7 @@ type Detector struct {
 	mu          sync.Mutex
 	records     map[key]*record
 	sites       map[siteKey]*site
+	streaks     map[key]*streak
 	unconfirmed map[place][]*suspect
 	suspects    int // in unconfirmed
 	detours     map[place]*Detour
@@ -56,18 +58,20 @@ type Detector struct {
 	pruned      time.Time
 }
 
-// key identifies a ban or, without a routing, a proxy's overall health. A ban without a site
-// applies to the whole routing.
+// key identifies a pair of site and proxy or, without a routing, a proxy's overall health. With a
+// routing and no site, it is a ban that applies to the whole routing.
 type key struct{ proxyID, routing, site string }
 
 type record struct {
 	version   uint32    // of the credential
 	streak    [2]int    // consecutive failures by Kind
+	failedAt  []string  // the latest sites of those failures
 	successes uint64    // Detector.successes when the streak began
 	updated   time.Time // last failure or restoration
 	inTunnel  bool      // the last failure followed a successful handshake
 
 	out     bool
+	refused bool // by the site
 	kind    Kind // of the traffic that failed
 	until   time.Time
 	backoff time.Duration // the last one; kept after restoration in case the proxy flaps
@@ -96,7 +100,7 @@ func New(c Config, members func(*worker.Routing) []string) *Detector {
 	}
 	return &Detector{
 		config: c, members: members,
-		records: map[key]*record{}, rotations: map[string]*rotation{},
+		records: map[key]*record{}, rotations: map[string]*rotation{}, streaks: map[key]*streak{},
 		unconfirmed: map[place][]*suspect{}, detours: map[place]*Detour{}, sites: map[siteKey]*site{},
 	}
 }
@@ -104,8 +108,9 @@ func New(c Config, members func(*worker.Routing) []string) *Detector {
 // Ejected counts the ejections and bans in force.
 func (d *Detector) Ejected() int64 { return d.out.Load() }
 
-// Excluded reports whether sticky sessions should leave a proxy, and why.
-func (d *Detector) Excluded(routing *worker.Routing, proxyID string) (ejected, banned bool) {
+// Excluded reports whether sticky sessions should leave a proxy: because it fails, everywhere or
+// at this site, or because it is banned for the routing.
+func (d *Detector) Excluded(routing *worker.Routing, host, proxyID string) (failing, banned bool) {
 	if d.out.Load() == 0 {
 		return false, false
 	}
@@ -115,7 +120,9 @@ func (d *Detector) Excluded(routing *worker.Routing, proxyID string) (ejected, b
 		r := d.records[k]
 		return r != nil && r.out && !r.onTrial && len(d.rotation(routing).avoid) > 0
 	}
-	return out(key{proxyID: proxyID}), out(key{proxyID: proxyID, routing: routing.Name})
+	pair := d.records[key{proxyID, routing.Name, host}]
+	failsHere := pair != nil && pair.out && !pair.refused
+	return failsHere || out(key{proxyID: proxyID}), out(key{proxyID: proxyID, routing: routing.Name})
 }
 
 // Trial permits one request through an excluded proxy. The zero value is no permit.
@@ -130,9 +137,9 @@ type Trial struct {
 func (t Trial) ProxyID() string { return t.key.proxyID }
 
 // Trial returns a permit if an exclusion has expired. The caller must pass it to Record.
-// Retryable requests of the kind that failed are preferred; others qualify later. Proxies for
-// which skip returns true are left to other requests.
-func (d *Detector) Trial(routing *worker.Routing, kind Kind, retryable bool, skip func(proxyID string) bool) Trial {
+// Retryable requests of the kind that failed, to a site that has not, are preferred; others qualify
+// later. Proxies for which skip returns true are left to other requests.
+func (d *Detector) Trial(routing *worker.Routing, host string, kind Kind, retryable bool, skip func(proxyID string) bool) Trial {
 	if d.out.Load() == 0 {
 		return Trial{}
 	}
@@ -152,7 +159,8 @@ func (d *Detector) Trial(routing *worker.Routing, kind Kind, retryable bool, ski
 		if now.Before(r.until) {
 			break
 		}
-		if d.ripe(r, kind, retryable, now) && !skip(k.proxyID) {
+		preferred := retryable && !slices.Contains(r.failedAt, host)
+		if d.ripe(r, kind, preferred, now) && !skip(k.proxyID) {
 			if r.onTrial, rot.skip = true, trialSpacing-1; rot.traffic[kind].debt > waryDebt {
 				rot.skip *= 3 // untried proxies are the better prospects
 			}
@@ -166,10 +174,10 @@ func (d *Detector) Trial(routing *worker.Routing, kind Kind, retryable bool, ski
 }
 
 // ripe reports whether a request qualifies as the trial of an exclusion.
-func (d *Detector) ripe(r *record, kind Kind, retryable bool, now time.Time) bool {
+func (d *Detector) ripe(r *record, kind Kind, preferred bool, now time.Time) bool {
 	var wait time.Duration
 	switch {
-	case retryable && kind == r.kind:
+	case preferred && kind == r.kind:
 	case r.inTunnel && kind == Plain: // a web server would pass
 		wait = d.config.MaxDuration
 	default:
@@ -217,6 +225,7 @@ func (d *Detector) entry(routing *worker.Routing) *rotation {
 
 func (d *Detector) rotation(routing *worker.Routing) *rotation {
 	rot := d.entry(routing)
+	routing = routing.Whole()
 	if rot.routing == routing {
 		return rot
 	}
@@ -247,14 +256,17 @@ func (d *Detector) setOut(k key, r *record, out bool) {
 	case !out && r.out:
 		d.out.Add(-1)
 	}
+	wasOut := r.out
 	r.out, r.onTrial, r.streak = out, false, [2]int{}
 	switch {
 	case k.site == "":
 		d.invalidate()
 	case out:
 		d.indexSiteBan(k)
-	default:
+	case wasOut:
 		d.removeSiteBan(k)
+	default:
+		delete(d.records, k)
 	}
 }
 

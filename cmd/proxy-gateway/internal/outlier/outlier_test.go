@@ -11,12 +11,12 @@ func TestTrialsStretchAndSkip(t *testing.T) {
 	now, routing := time.Unix(1e9, 0), &worker.Routing{Name: "all"}
 	d := New(Config{Failures: 1, Now: func() time.Time { return now }}, func(*worker.Routing) []string { return []string{"a", "b", "c"} })
 	fail := func(trial Trial) {
-		failures := []Failure{{Outcome: worker.Outcome{ProxyID: "a"}}}
+		failures := []Failure{{Outcome: worker.Outcome{ProxyID: "a"}, Cause: Proxy}}
 		d.Record(&Result{Routing: routing, Trial: trial, Advice: &Advice{}, Failures: failures, ProxyID: "b"})
 	}
 	next := func(skip bool) (trial Trial) {
 		for i := 0; i < trialSpacing && trial.ProxyID() == ""; i++ {
-			trial = d.Trial(routing, Plain, true, func(string) bool { return skip })
+			trial = d.Trial(routing, "shop.example", Plain, true, func(string) bool { return skip })
 		}
 		return trial
 	}

@@ -1,6 +1,7 @@
 package outlier
 
 import (
+	"sync/atomic"
 	"time"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -28,7 +29,8 @@ func failedMark(k Kind) marks { return 4 << k }
 // standing is immutable, so that it can be read without the Detector's lock.
 type standing struct {
 	marks   marks
-	version uint32 // of the credential
+	version uint32            // of the credential
+	sites   *[2]atomic.Uint64 // by Kind, the siteBit of each site where it has worked
 }
 
 // traffic is what one routing has experienced with one kind of traffic.
@@ -39,17 +41,53 @@ type traffic struct {
 	latency time.Duration // moving average of successes
 }
 
+func (d *Detector) standingOf(proxyID string) *standing {
+	s, _ := d.marks.Load(proxyID)
+	known, _ := s.(*standing)
+	return known
+}
+
 func (d *Detector) marksOf(proxyID string) marks {
-	if m, ok := d.marks.Load(proxyID); ok {
-		return m.(*standing).marks
+	if s := d.standingOf(proxyID); s != nil {
+		return s.marks
 	}
 	return 0
 }
 
-func (d *Detector) mark(proxyID string, version uint32, set, unset marks) {
-	if old := d.marksOf(proxyID); old&^unset|set != old {
-		d.marks.Store(proxyID, &standing{old&^unset | set, version})
+// marksFor is marksOf, except that a proxy is unproven at a site where it has just failed.
+func (d *Detector) marksFor(a *Advice, proxyID string) marks {
+	m := d.marksOf(proxyID)
+	if a.pair.site == "" {
+		return m
 	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.streaks[key{proxyID, a.pair.routing, a.pair.site}] != nil {
+		m = m&^provenMark(a.kind) | failedMark(a.kind)
+	}
+	return m
+}
+
+func (d *Detector) mark(proxyID string, version uint32, set, unset marks) {
+	old := d.standingOf(proxyID)
+	if old == nil {
+		old = &standing{sites: new([2]atomic.Uint64)}
+	}
+	if next := old.marks&^unset | set; next != old.marks {
+		d.marks.Store(proxyID, &standing{next, version, old.sites})
+	}
+}
+
+// stillProven records the site of a success if its proxy is proven, and reports whether it is.
+func (d *Detector) stillProven(res *Result) bool {
+	s := d.standingOf(res.ProxyID)
+	if s == nil || s.marks&provenMark(res.Kind) == 0 {
+		return false
+	}
+	if bit := siteBit(res.Host); s.sites[res.Kind].Load()&bit == 0 {
+		s.sites[res.Kind].Or(bit)
+	}
+	return true
 }
 
 // Proven reports whether the proxy's latest result was a success.
@@ -57,15 +95,20 @@ func (d *Detector) Proven(proxyID string, kind Kind) bool {
 	return d.marksOf(proxyID)&provenMark(kind) != 0
 }
 
-// Doubt makes a proxy unproven until its next success, without counting a failure.
-func (d *Detector) Doubt(proxyID string, version uint32, kind Kind) {
+// Doubt makes a proxy unproven until its next success, without counting a failure. If it works at
+// other sites, that applies only to this one.
+func (d *Detector) Doubt(routing, host, proxyID string, version uint32, kind Kind) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.tracking.Store(true)
+	if d.concernsSite(proxyID, host, kind) {
+		d.streakOf(key{proxyID, routing, host}, d.config.Now())
+		return
+	}
 	d.mark(proxyID, version, failedMark(kind), provenMark(kind))
 	if d.records[key{proxyID: proxyID}] == nil {
 		d.records[key{proxyID: proxyID}] = &record{version: version, updated: d.config.Now()}
 	}
-	d.tracking.Store(true)
 }
 
 // Advice guides the picks of one request. The zero value restricts nothing.
@@ -76,6 +119,8 @@ type Advice struct {
 	lack    marks // that they do not have
 	charged bool  // the request has paid failureCost in advance
 	usable  int   // proxies that are not in Avoid
+	pair    key   // without the proxy; empty unless some pair has a streak
+	kind    Kind
 	traffic
 }
 
@@ -87,7 +132,7 @@ func (a *Advice) Latency() time.Duration { return a.latency }
 
 // Prefers reports whether a proxy is among the preferred ones.
 func (d *Detector) Prefers(a *Advice, proxyID string) bool {
-	return d.marksOf(proxyID)&(a.need|a.lack) == a.need
+	return d.marksFor(a, proxyID)&a.need == a.need && d.marksOf(proxyID)&a.lack == 0
 }
 
 // Attempt is what a pick is for.
@@ -97,13 +142,13 @@ type Attempt int
 const (
 	First Attempt = iota
 	Retry
-	// AfterBan is a retry that may fail too. A ban does not suggest that other proxies are
-	// bad, and a site that bans exits should not see the few proven ones out of turn.
-	AfterBan
+	// AfterPause is a retry after a 429 that may fail too. That does not suggest that other proxies
+	// are bad, and a site that limits each exit should not see the few proven ones out of turn.
+	AfterPause
 )
 
 // Advise updates a before a pick. The caller must pass a to Record.
-func (d *Detector) Advise(a *Advice, routing *worker.Routing, kind Kind, attempt Attempt, retryable bool) {
+func (d *Detector) Advise(a *Advice, routing *worker.Routing, host string, kind Kind, attempt Attempt, retryable bool) {
 	if a.need, a.lack = 0, 0; attempt == Retry {
 		a.need = provenMark(kind)
 	}
@@ -115,13 +160,16 @@ func (d *Detector) Advise(a *Advice, routing *worker.Routing, kind Kind, attempt
 	rot := d.rotation(routing)
 	t := &rot.traffic[kind]
 	a.Avoid, a.usable, a.traffic = rot.avoid, rot.members-len(rot.avoid), *t
+	if len(d.streaks) > 0 {
+		a.pair, a.kind = key{routing: routing.Name, site: host}, kind
+	}
 	// A web server can pass for a proxy with plain requests, but not with TLS.
 	impostors := !rot.impostor.IsZero() && d.config.Now().Sub(rot.impostor) < d.config.MaxDuration
 	if kind == Plain && impostors {
 		a.need |= provenMark(Tunnel)
 		a.debt = maxDebt // they no longer meet the bad proxies, so their own debt understates the risk
 	}
-	if attempt == AfterBan && t.debt > 0 {
+	if attempt == AfterPause && t.debt > 0 {
 		a.need |= provenMark(kind)
 	}
 	if attempt != First || a.charged {
@@ -151,13 +199,14 @@ func (d *Detector) Distrusts(a *Advice, proxyID string, kind Kind, n int) bool {
 	if a.latency == 0 || n >= a.usable { // nothing is known to work, or no other proxy is left
 		return false
 	}
-	m := d.marksOf(proxyID)
+	m := d.marksFor(a, proxyID)
 	return a.debt > waryDebt || m&provenMark(kind) == 0 && (a.debt > 0 || m&failedMark(kind) != 0)
 }
 
 // prove records a success that shows that the proxy reaches its target.
 func (d *Detector) prove(res *Result) {
 	d.mark(res.ProxyID, res.Version, provenMark(res.Kind), failedMark(res.Kind))
+	d.stillProven(res)
 	t := &d.entry(res.Routing).traffic[res.Kind]
 	if t.reached = res.Target; t.latency == 0 {
 		t.latency = res.Latency
@@ -171,7 +220,11 @@ func (d *Detector) disprove(res *Result, f *Failure, kind Kind, now time.Time) (
 	if f.Cause == Ban {
 		return false
 	}
-	d.record(f, now)
+	if !f.own() && d.concernsSite(f.ProxyID, f.TargetHost, kind) {
+		d.streakOf(f.key(), now)
+		return false
+	}
+	d.record(f, key{proxyID: f.ProxyID}, now)
 	rot := d.entry(res.Routing)
 	if f.Stage == controlplanev1.Outcome_STAGE_TUNNEL && f.Class == controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL {
 		rot.impostor = now

@@ -2,6 +2,7 @@ package outlier
 
 import (
 	"cmp"
+	"maps"
 	"time"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -29,16 +30,17 @@ type Cause int
 const (
 	Unknown   Cause = iota // the proxy or the target
 	Proxy                  // the target was not involved
-	Ban                    // one of the routing's ban statuses
-	Unrelated              // the gateway, or a pooled connection that had closed
+	Ban                    // 403, or one of the routing's ban statuses
+	Unrelated              // the gateway, a pooled connection that had closed, or a 429
 )
 
-// Failure is one failed attempt.
+// Failure is one failed attempt. If it has paused the pair, EjectedFor is set.
 type Failure struct {
 	worker.Outcome
 	Cause   Cause
 	Target  target.Target // with pinned resolution, the address
 	Version uint32        // of the credential
+	ByURL   bool          // a request with other credentials or another body can confirm this ban
 
 	lost bool // no retry saved the request
 }
@@ -51,8 +53,10 @@ type Result struct {
 	Advice   *Advice
 	Failures []Failure
 	Site     target.Target // as the client named it
+	Host     string        // of Site
 	Method   string        // of the request
 	Page     uint64        // a hash of the method and path; 0 for a tunnel
+	Request  uint64        // a hash that also covers the credentials and body
 
 	// Of the successful attempt, if any:
 	ProxyID string
@@ -65,7 +69,7 @@ type Result struct {
 // Record evaluates a finished request. It returns the failures to report, each with a
 // verdict, and whether the successful attempt ended an ejection.
 func (d *Detector) Record(res *Result) (failures []worker.Outcome, restored bool) {
-	if len(res.Failures) == 0 && !d.tracking.Load() && (!res.Proof || d.Proven(res.ProxyID, res.Kind)) {
+	if len(res.Failures) == 0 && !d.tracking.Load() && (!res.Proof || d.stillProven(res)) {
 		return nil, false
 	}
 	d.mu.Lock()
@@ -79,36 +83,41 @@ func (d *Detector) Record(res *Result) (failures []worker.Outcome, restored bool
 	for _, f := range res.Failures {
 		f.Verdict, f.lost = controlplanev1.Outcome_VERDICT_INCONCLUSIVE, res.ProxyID == ""
 		f.SiteBan = f.Cause == Ban && d.config.BanBySite
-		confirmed := f.Cause == Proxy || res.ProxyID != "" && res.Target == f.Target
+		paused, confirmed := f.EjectedFor, res.confirms(&f)
+		f.EjectedFor = 0
 		switch {
 		case f.Cause == Unrelated:
+		case !confirmed && res.followsTarget(&f) && f.Cause == Ban: // a later request may get the page
+			d.suspect(res, f, now)
 		case !confirmed && res.followsTarget(&f):
 			// None is blamed. But if the target has just worked, the next retries must not
 			// prefer the same proxies.
 			if (t.debt > 0 || res.Advice.debt > 0) && f.Target == t.reached {
 				d.disprove(res, &f, res.Kind, now)
 			}
-		case f.key() == res.Trial.key:
+		case f.fails(res.Trial):
 			if f.lost {
-				d.postponeTrials(res.Routing, f.key(), failureCost+lossCost)
+				d.postponeTrials(res.Routing, res.Trial.key, failureCost+lossCost)
 			}
-			d.exclude(res.Routing, &f, res.Kind, now)
+			d.exclude(res.Routing, &f, res.Trial.key, res.Kind, now)
 		case confirmed:
 			d.strike(res, &f, res.Kind, 1, now)
 		default:
-			if t.debt > waryDebt/2 && !d.Proven(f.ProxyID, res.Kind) {
+			if t.debt > waryDebt/2 && f.Cause != Ban && !d.Proven(f.ProxyID, res.Kind) {
 				t.debt = min(t.debt+lossCost, 2*maxDebt) // the next request must not wait for a confirmation
 			}
 			d.suspect(res, f, now)
+		}
+		if paused > f.EjectedFor {
+			f.SiteBan = f.SiteBan || f.EjectedFor == 0
+			f.Verdict, f.EjectedFor = controlplanev1.Outcome_VERDICT_BANNED, paused
 		}
 		failures = append(failures, f.Outcome)
 	}
 	if res.ProxyID != "" {
 		d.successes++
 		t.retried = t.retried || len(res.Failures) > 0 && res.Advice.Selective()
-		if r := d.records[key{proxyID: res.ProxyID}]; r != nil && res.refutes(r) {
-			r.streak[res.Kind] = 0
-		}
+		d.acquit(res)
 		if res.Proof {
 			d.prove(res)
 		}
@@ -119,18 +128,33 @@ func (d *Detector) Record(res *Result) (failures []worker.Outcome, restored bool
 	d.steer(res, now)
 	restored = d.endTrial(res, now)
 	d.prune(now)
-	d.tracking.Store(len(d.records)+len(d.unconfirmed)+len(d.detours)+len(res.Failures) > 0)
+	d.tracking.Store(len(d.records)+len(d.streaks)+len(d.unconfirmed)+len(d.detours)+len(res.Failures) > 0)
 	return failures, restored
 }
 
+// key returns what the failure counts against first.
 func (f *Failure) key() key {
 	switch {
-	case f.SiteBan:
-		return key{f.ProxyID, f.Routing, f.TargetHost}
-	case f.Cause == Ban:
+	case f.own():
+		return key{proxyID: f.ProxyID}
+	case f.Cause == Ban && !f.SiteBan:
 		return key{proxyID: f.ProxyID, routing: f.Routing}
 	}
-	return key{proxyID: f.ProxyID}
+	return key{f.ProxyID, f.Routing, f.TargetHost}
+}
+
+// fails reports whether the failure extends the exclusion that is on trial.
+func (f *Failure) fails(trial Trial) bool {
+	return trial.key == f.key() || trial.key == key{proxyID: f.ProxyID} && f.Cause != Ban
+}
+
+// confirms reports whether the request shows that the failure depends on the proxy.
+func (res *Result) confirms(f *Failure) bool {
+	reached := res.ProxyID != "" && res.Target == f.Target
+	if f.Cause == Ban {
+		return reached && res.Proof && res.ProxyID != f.ProxyID
+	}
+	return reached || f.Cause == Proxy
 }
 
 // refutes reports whether the success got further than the proxy's last failure.
@@ -146,26 +170,33 @@ func (res *Result) followsTarget(f *Failure) bool {
 	return false
 }
 
-func (d *Detector) record(f *Failure, now time.Time) *record {
-	r := d.records[f.key()]
+func (d *Detector) record(f *Failure, k key, now time.Time) *record {
+	r := d.records[k]
 	if r == nil {
 		r = &record{}
-		d.records[f.key()] = r
+		d.records[k] = r
 	}
 	r.version, r.updated, r.inTunnel = f.Version, now, f.Stage == controlplanev1.Outcome_STAGE_TUNNEL
 	return r
 }
 
-// strike counts failures against a proxy and sets the verdict.
+// strike counts confirmed failures against a proxy or its pair, and sets the verdict.
 func (d *Detector) strike(res *Result, f *Failure, kind Kind, count int, now time.Time) {
-	r := d.record(f, now)
 	if f.Cause == Ban {
-		if !r.out {
-			d.exclude(res.Routing, f, kind, now)
+		if !d.record(f, f.key(), now).out {
+			d.exclude(res.Routing, f, f.key(), kind, now)
 		}
 		return
 	}
-	f.Verdict = controlplanev1.Outcome_VERDICT_PROXY
+	whole := key{proxyID: f.ProxyID}
+	r := d.record(f, whole, now)
+	if !f.own() {
+		r.failAt(f.TargetHost)
+	}
+	guilty := f.own() || d.worksNowhere(f, r)
+	if guilty {
+		f.Verdict = controlplanev1.Outcome_VERDICT_PROXY
+	}
 	if r.out {
 		return
 	}
@@ -177,26 +208,39 @@ func (d *Detector) strike(res *Result, f *Failure, kind Kind, count int, now tim
 		r.successes = d.successes
 	}
 	r.streak[kind] += count
-	// If nothing succeeds, the gateway's own network may be down.
-	if r.streak[kind] < cmp.Or(d.config.Failures, limit) || res.ProxyID == "" && d.successes == r.successes {
-		return
-	}
-	rot := d.rotation(res.Routing)
-	if n := rot.ejected + 1; n < rot.members && float64(100*n) <= d.config.MaxPercent*float64(rot.members) {
-		d.exclude(res.Routing, f, kind, now)
+	ownNetworkDown := res.ProxyID == "" && d.successes == r.successes // possibly, because nothing succeeds
+	due := r.streak[kind] >= cmp.Or(d.config.Failures, limit) && !ownNetworkDown
+	switch {
+	case guilty && due && d.mayExclude(res, 1):
+		d.exclude(res.Routing, f, whole, kind, now)
+	case !f.own():
+		d.strikePair(res, f, kind, count, limit, now)
 	}
 }
 
-// exclude starts or extends an ejection or ban and sets the verdict.
-func (d *Detector) exclude(routing *worker.Routing, f *Failure, kind Kind, now time.Time) {
-	r := d.record(f, now)
+// mayExclude reports whether so many of the routing's proxies may be out besides the ejected ones.
+func (d *Detector) mayExclude(res *Result, more int) bool {
+	rot := d.rotation(res.Routing)
+	n := rot.ejected + more
+	return n < rot.members && float64(100*n) <= d.config.MaxPercent*float64(rot.members)
+}
+
+// exclude starts or extends an ejection or suspension and sets the verdict.
+func (d *Detector) exclude(routing *worker.Routing, f *Failure, k key, kind Kind, now time.Time) {
+	r := d.record(f, k, now)
 	r.backoff = min(max(2*r.backoff, d.config.Duration), d.config.MaxDuration)
-	f.Verdict, f.EjectedFor = controlplanev1.Outcome_VERDICT_EJECTED, r.backoff
-	if f.Cause == Ban {
-		f.Verdict, f.EjectedFor = controlplanev1.Outcome_VERDICT_BANNED, cmp.Or(routing.BanDuration, r.backoff)
+	f.Verdict, f.EjectedFor, f.SiteBan = controlplanev1.Outcome_VERDICT_BANNED, r.backoff, k.site != ""
+	switch {
+	case f.Cause == Ban:
+		f.EjectedFor = cmp.Or(routing.BanDuration, r.backoff)
+	case k.routing == "":
+		f.Verdict = controlplanev1.Outcome_VERDICT_EJECTED
+		if !f.own() {
+			r.failAt(f.TargetHost)
+		}
 	}
-	r.kind, r.until = kind, now.Add(f.EjectedFor)
-	d.setOut(f.key(), r, true)
+	r.kind, r.until, r.refused = kind, now.Add(f.EjectedFor), f.Cause == Ban
+	d.setOut(k, r, true)
 }
 
 // endTrial restores a proxy that passed its trial, or reschedules an inconclusive one.
@@ -209,6 +253,8 @@ func (d *Detector) endTrial(res *Result, now time.Time) (restored bool) {
 	r.updated, r.until = now, now.Add(d.config.Duration)
 	d.setOut(res.Trial.key, r, !passed)
 	if passed {
+		r.failedAt = nil
+		d.records[res.Trial.key] = r // a pair's too, for its backoff
 		d.postponeTrials(res.Routing, res.Trial.key, 0)
 	}
 	return passed && res.Trial.key.routing == ""
@@ -229,9 +275,10 @@ func (d *Detector) prune(now time.Time) {
 			d.dropDetour(at)
 		}
 	}
+	maps.DeleteFunc(d.streaks, func(_ key, s *streak) bool { return old(s.updated) })
 	for k, r := range d.records {
 		switch {
-		case k.site != "" && now.Sub(r.until) > d.config.MaxDuration: // the site may never be requested again
+		case k.site != "" && r.out && now.Sub(r.until) > d.config.MaxDuration: // the site may never be requested again
 			d.setOut(k, r, false)
 		case !r.out && r.streak == [2]int{} && now.Sub(r.updated) > d.config.MaxDuration:
 			delete(d.records, k)

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/sdk/worker"
-	"github.com/dodona-project/dodona/sdk/worker/target"
 )
 
 // MaxSiteBans limits the bans that apply to one site each. A further one replaces a ban of a site
@@ -27,26 +26,28 @@ type site struct {
 
 func (k key) ofSite() siteKey { return siteKey{k.routing, k.site} }
 
-// SiteBans returns the sorted IDs of the proxies that a site has banned, but never all that are
-// usable. The caller must not modify them.
-func (d *Detector) SiteBans(routing *worker.Routing, to target.Target) []string {
-	if d.siteBans.Load() == 0 {
+// SiteBans returns the sorted IDs of the proxies that are suspended for a site, by traffic or by
+// their check URL, but never all that are usable. The caller must not modify them.
+func (d *Detector) SiteBans(routing *worker.Routing, host string) []string {
+	banned := routing.Whole().DeniedAt[host]
+	if d.siteBans.Load() == 0 && len(banned) == 0 {
 		return nil
 	}
-	at := siteKey{routing.Name, to.Host()}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	s := d.sites[at]
-	if s == nil {
+	if s := d.sites[siteKey{routing.Name, host}]; s != nil {
+		s.used = d.successes
+		banned = union(banned, s.banned)
+	}
+	if len(banned) == 0 {
 		return nil
 	}
-	s.used = d.successes
 	rot := d.rotation(routing)
 	usable := rot.members - len(rot.avoid)
-	if len(s.banned) < usable {
-		return s.banned
+	if len(banned) < usable {
+		return banned
 	}
-	for _, id := range s.banned {
+	for _, id := range banned {
 		if !rot.avoid[id] {
 			usable--
 		}
@@ -54,15 +55,24 @@ func (d *Detector) SiteBans(routing *worker.Routing, to target.Target) []string 
 	if usable <= 0 {
 		return nil
 	}
-	return s.banned
+	return banned
+}
+
+func union(a, b []string) []string {
+	if len(a) == 0 {
+		return b
+	}
+	both := slices.Concat(a, b)
+	slices.Sort(both)
+	return slices.Compact(both)
 }
 
 // SiteTrial is Trial for the bans of one site.
-func (d *Detector) SiteTrial(routing *worker.Routing, to target.Target, kind Kind, retryable bool, skip func(proxyID string) bool) Trial {
+func (d *Detector) SiteTrial(routing *worker.Routing, host string, kind Kind, retryable bool, skip func(proxyID string) bool) Trial {
 	if d.siteBans.Load() == 0 {
 		return Trial{}
 	}
-	at := siteKey{routing.Name, to.Host()}
+	at := siteKey{routing.Name, host}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	s, now := d.sites[at], d.config.Now()

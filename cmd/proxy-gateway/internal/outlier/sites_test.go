@@ -31,13 +31,13 @@ func TestTablesOfSitesAreBounded(t *testing.T) {
 		request(site, "", "b", "c")
 		request(site, "", "c")
 		for _, site := range []target.Target{site, busy} {
-			if got := d.SiteBans(routing, site); !slices.Equal(got, []string{"a"}) {
+			if got := d.SiteBans(routing, site.Name); !slices.Equal(got, []string{"a"}) {
 				t.Fatalf("after %d sites, %v has banned %v", i, site, got)
 			}
 		}
 	}
 	got := []int{int(d.Ejected()), len(d.sites), len(d.records), len(d.unconfirmed), len(d.detours), int(d.Evicted())}
-	if want := []int{MaxSiteBans, MaxSiteBans, MaxSiteBans, maxSuspects, maxDetours, extra + 1}; !slices.Equal(got, want) {
+	if want := []int{MaxSiteBans, MaxSiteBans, MaxSiteBans, maxSuspects / 2, maxDetours, extra + 1}; !slices.Equal(got, want) {
 		t.Errorf("the sizes are %v, want %v", got, want)
 	}
 	d.Retain(func(string, uint32) bool { return false })

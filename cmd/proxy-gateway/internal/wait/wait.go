@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // Result is what came of a try.
@@ -60,6 +61,11 @@ func (q *Queue) Len() int { return int(q.length.Load()) }
 // ErrFull at once, or the context's error when that ends, and then try is not called any
 // more.
 func (q *Queue) Wait(ctx context.Context, client string, try func() Result) error {
+	return q.WaitOrWake(ctx, client, nil, try)
+}
+
+// WaitOrWake is Wait for a request that also calls Wake whenever alarm fires.
+func (q *Queue) WaitOrWake(ctx context.Context, client string, alarm <-chan time.Time, try func() Result) error {
 	w := &waiter{try: try, settled: make(chan struct{})}
 	q.mu.Lock()
 	if q.waiting >= q.limit {
@@ -77,10 +83,14 @@ func (q *Queue) Wait(ctx context.Context, client string, try func() Result) erro
 	q.serve()
 	q.mu.Unlock()
 
-	select {
-	case <-w.settled:
-		return nil
-	case <-ctx.Done():
+	for ctx.Err() == nil {
+		select {
+		case <-w.settled:
+			return nil
+		case <-alarm:
+			q.Wake()
+		case <-ctx.Done():
+		}
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -90,6 +100,9 @@ func (q *Queue) Wait(ctx context.Context, client string, try func() Result) erro
 	default:
 	}
 	q.leave(l, w)
+	if alarm != nil { // the next request of the lane has no alarm set until it is tried
+		q.serve()
+	}
 	return ctx.Err()
 }
 
