@@ -83,7 +83,7 @@ func (c *client) restricted(routing *worker.Routing) bool {
 func (c *client) lane(routing *worker.Routing, restricted bool) string {
 	lane := c.identity()
 	if restricted {
-		lane += fmt.Sprint(" ", routing.Name, " ", c.site, " ", c.credentials, c.labels)
+		lane += fmt.Sprint(" ", routing.Name, " ", c.site, " ", c.credentials, c.labelSuffix())
 	}
 	if routing.Stickiness.GetMode() == controlplanev1.Stickiness_MODE_STRICT || c.paced != nil {
 		lane += ":" + c.session // each waits for its own proxy

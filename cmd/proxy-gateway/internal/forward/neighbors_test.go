@@ -210,6 +210,9 @@ func TestFailuresStopWhileOneProxyWorks(t *testing.T) {
 		}
 		// Each failed request rules out as many proxies as it has retries.
 		most := bad/retries + 1
+		if e.mode.name == "ban" { // a page that may be forbidden is retried only once a minute
+			most = bad
+		}
 		if e.mode.method == "POST" {
 			most = 12 * (bad + 1) // an ejection takes three confirmations, each of any number of failures
 		}

@@ -92,7 +92,7 @@ func TestTrialPrefersASiteThatHasNotFailed(t *testing.T) {
 	e.refused[1].Store(true)
 	visitAll := func() {
 		for i := range 30 {
-			e.visit(fmt.Sprint("shop", i%3, ".example"), "/")
+			e.visit(fmt.Sprint("shop", i/5%3, ".example"), "/")
 		}
 	}
 	visitAll()

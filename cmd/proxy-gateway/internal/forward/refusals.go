@@ -86,8 +86,9 @@ func (c *client) isRefusal() bool {
 func (c *client) noteRefusal(w *way) (pause time.Duration) {
 	f := &c.failures[len(c.failures)-1]
 	f.ByURL = c.isBanStatus() && !c.retryable()
-	c.s.retries.Refused(c.page, f.ProxyID)
-	if c.p.Status != http.StatusTooManyRequests {
+	slowDown := c.p.Status == http.StatusTooManyRequests
+	c.s.retries.Refused(c.page, f.ProxyID, slowDown)
+	if !slowDown {
 		return 0
 	}
 	if !c.isBanStatus() {

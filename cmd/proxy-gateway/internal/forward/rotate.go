@@ -103,7 +103,7 @@ func (c *client) steer(routing *worker.Routing) (lease Lease) {
 	case !c.retryable():
 		lease = c.avoidStuck(routing)
 	}
-	onlyChance := first && c.replayable && c.s.retries.Spent(c.page)
+	onlyChance := first && c.replayable && c.s.retries.Stuck(c.page)
 	if lease == nil && (banned || onlyChance) {
 		lease = c.avoidRefusers(routing)
 	}

@@ -98,10 +98,11 @@ func (s *sticky) add(key sessionKey, proxyID string, how *controlplanev1.Stickin
 func (c *client) unbind(routing *worker.Routing) { c.s.sticky.entries.Remove(c.sessionKey(routing)) }
 
 func (c *client) sessionKey(routing *worker.Routing) sessionKey {
-	if c.name != "" {
-		return sessionKey{routing.Name, c.name, c.session}
+	session := c.session // which includes the labels
+	if session == "" {
+		session = c.labelSuffix()
 	}
-	return sessionKey{routing.Name, c.ip, c.session}
+	return sessionKey{routing.Name, c.identity(), session}
 }
 
 // withBinding calls do under the lock with the request's binding, which may be nil. It

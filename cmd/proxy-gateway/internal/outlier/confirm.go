@@ -149,7 +149,7 @@ func (d *Detector) confirm(res *Result, now time.Time) (excluded []worker.Outcom
 	outage, refuted := false, 0
 	d.dismiss(at, func(s *suspect) bool {
 		recovered := s.last.ProxyID == res.ProxyID
-		if recovered && s.last.Cause == Ban && res.Method != s.method { // a site may ban only writes
+		if recovered && s.last.ByURL && res.Method != s.method { // a site may ban only writes
 			s.methodOnly, recovered = true, false
 		}
 		if s.refutedBy(res) {

@@ -41,13 +41,6 @@ func (d *Detector) worksElsewhere(proxyID, host string, kind Kind) bool {
 	return s != nil && s.sites[kind].Load()&^failed != 0
 }
 
-// concernsSite reports whether a failure should leave the proxy's standing at other sites alone.
-func (d *Detector) concernsSite(proxyID, host string, kind Kind) bool {
-	r := d.records[key{proxyID: proxyID}]
-	widespread := r != nil && len(r.failedAt) >= severalSites
-	return !widespread && d.worksElsewhere(proxyID, host, kind)
-}
-
 // worksNowhere reports whether a proxy's failures at sites are its own fault.
 func (d *Detector) worksNowhere(f *Failure, r *record) bool {
 	if len(r.failedAt) < severalSites {

@@ -101,7 +101,7 @@ func (d *Detector) Doubt(routing, host, proxyID string, version uint32, kind Kin
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.tracking.Store(true)
-	if d.concernsSite(proxyID, host, kind) {
+	if d.worksElsewhere(proxyID, host, kind) {
 		d.streakOf(key{proxyID, routing, host}, d.config.Now())
 		return
 	}
@@ -220,7 +220,7 @@ func (d *Detector) disprove(res *Result, f *Failure, kind Kind, now time.Time) (
 	if f.Cause == Ban {
 		return false
 	}
-	if !f.own() && d.concernsSite(f.ProxyID, f.TargetHost, kind) {
+	if !f.own() && d.worksElsewhere(f.ProxyID, f.TargetHost, kind) {
 		d.streakOf(f.key(), now)
 		return false
 	}

@@ -83,14 +83,18 @@ func (r *Retries) Succeeded(p Page, proxyID string) {
 	r.withPage(p, func(last *retry) { last.works = last.works || last.request == p.Request })
 }
 
-// Refused records that the site has refused a proxy.
-func (r *Retries) Refused(p Page, proxyID string) {
+// Refused records that the site has refused a proxy. If that has paused the pair, it is not
+// listed among the Refusers.
+func (r *Retries) Refused(p Page, proxyID string, paused bool) {
 	h := r.history(p.Site)
 	defer h.mu.Unlock()
 	h.claim(p.Site)
 	h.refusals++
 	if h.witness == proxyID {
 		h.witness = ""
+	}
+	if paused {
+		return
 	}
 	h.refusers = slices.DeleteFunc(h.refusers, func(id string) bool { return id == proxyID })
 	h.refusers = append(h.refusers[max(len(h.refusers)+1-maxRefusers, 0):], proxyID)
@@ -124,12 +128,21 @@ func (r *Retries) Refusers(p Page) []string {
 
 // Futile reports whether a retry of the page has just been refused too.
 func (r *Retries) Futile(p Page) (futile bool) {
-	r.withPage(p, func(last *retry) { futile = !last.works && last.pending == nil })
+	r.withPage(p, func(last *retry) { futile = last.futile() })
 	return futile
 }
 
 // Spent reports whether a refusal of the page would not be retried.
 func (r *Retries) Spent(p Page) bool { return r.refusesAll(p) || r.Futile(p) }
+
+// Stuck reports whether this very request keeps being refused and will not be retried. Its first
+// attempt should then avoid the Refusers.
+func (r *Retries) Stuck(p Page) (stuck bool) {
+	r.withPage(p, func(last *retry) { stuck = last.futile() && last.request == p.Request })
+	return stuck || r.refusesAll(p)
+}
+
+func (last *retry) futile() bool { return !last.works && last.pending == nil }
 
 func (r *Retries) refusesAll(p Page) bool {
 	h := r.history(p.Site)

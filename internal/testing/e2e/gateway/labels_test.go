@@ -252,3 +252,35 @@ func TestRequestWaitsForItsCountry(t *testing.T) {
 		}
 	}
 }
+
+// Without a session ID, a sticky routing keeps one exit for each country.
+func TestStickyClientInTwoCountries(t *testing.T) {
+	systest.Long(t)
+	w := startWorld(t, fail)
+	w.host.locked(func() {
+		w.host.content.Routings[0].Stickiness = &controlplanev1.Stickiness{Mode: controlplanev1.Stickiness_MODE_STRICT}
+	})
+	w.refresh()
+	german := w.visit("HTTP", "al-country-de")
+	if got := w.used("HTTP", "al-country-fr") + " " + w.used("HTTP", "al-country-de"); got != "fr "+german {
+		t.Errorf("after %s, the client got %s", german, got)
+	}
+}
+
+func TestWaitingCountryBlocksNoOther(t *testing.T) {
+	systest.Long(t)
+	w := startWorld(t, controlplanev1.OnUnavailable_ON_UNAVAILABLE_WAIT)
+	w.setHealth(controlplanev1.Health_HEALTH_UNHEALTHY, "fr")
+	french := make(chan string, 1)
+	go func() { french <- w.visit("HTTP", "al-country-fr") }()
+	systest.Until(t, "the request to wait", func() bool { return w.metric("waiting_requests") == "1" })
+	for _, user := range []string{"al", "al-country-us"} {
+		if got := w.visit("HTTP", user); w.exits[got] == nil {
+			t.Errorf("as %s: %s", user, got)
+		}
+	}
+	w.setHealth(controlplanev1.Health_HEALTH_AVAILABLE, "fr")
+	if got := <-french; got != "fr" {
+		t.Errorf("after the wait: %s", got)
+	}
+}

@@ -131,3 +131,27 @@ func TestCountryOfAList(t *testing.T) {
 	}
 	s.MustPrint(0, "knows no proxy with country=it", "curl -sS -x http://crawler-country-it:PASSWORD@"+site.listen+" http://example.com/")
 }
+
+// The pause is longer than a request waits in the gateway, so the loops also get its 429.
+func TestGuideLoopsPassOnRetryAfter(t *testing.T) {
+	forEachLoop(t, func(s *sandbox, crawl func(*shop, int)) {
+		const exits, pause = 2, 8 * time.Second
+		site := startShop(s, slices.Repeat([]string{"DE"}, exits), func(w http.ResponseWriter, log []shopVisit) {
+			if len(log) <= exits {
+				w.Header().Set("Retry-After", fmt.Sprint(pause.Seconds()))
+				w.WriteHeader(http.StatusTooManyRequests)
+			} else {
+				fmt.Fprint(w, "page ", log[len(log)-1].path)
+			}
+		})
+		crawl(site, 3)
+		log := site.visits()
+		for i, refused := range log[:exits] {
+			for _, v := range log[i+1:] {
+				if v.exit == refused.exit && v.at.Sub(refused.at) < pause {
+					s.Errorf("exit %d was used %v after its 429", v.exit, v.at.Sub(refused.at))
+				}
+			}
+		}
+	})
+}
