@@ -64,10 +64,10 @@ func TestErrorsOfRealLibraries(t *testing.T) {
 		)
 		var input, want []string
 		for _, row := range []struct{ address, want, python, node string }{
-			{closed, "FAILURE.*REFUSED", pythonClients + " wrapped", nodeClients + " fetch ioredis grpc wrapped"},
-			{closed, "FAILURE", "grpc", "ioredis-connect"},
+			{closed, "FAILURE.*REFUSED", pythonClients + " wrapped", nodeClients + " fetch grpc wrapped"},
+			{closed, "FAILURE", "grpc", ""},
 			{silent, "FAILURE.*TIMEOUT", pythonClients + " grpc", nodeClients + " fetch ioredis grpc"},
-			{closing, "FAILURE.*(RESET|PROTOCOL)", pythonClients, nodeClients + " ioredis-connect"},
+			{closing, "FAILURE.*(RESET|PROTOCOL)", pythonClients, nodeClients},
 			{unavailable, "FAILURE.*TARGET_STATUS.*HTTP status 503", "urllib requests httpx aiohttp", "axios got"},
 			{database.Address, "FAILURE.*TIMEOUT.*statement timeout", "slow-sql", "slow-sql"},
 			{database.Address, "INCONCLUSIVE.*password authentication failed", "psycopg2 psycopg", "pg"},

@@ -19,6 +19,7 @@ func (p *project) addNode() {
 	}
 	if p.Kind == "probe" {
 		p.add("dodona/faults.js", p.source(nodeExample+"dodona/faults.js"))
+		p.add("dodona/recheck.js", p.source(nodeExample+"dodona/recheck.js"))
 	}
 	for _, name := range []string{"build.js", "bundle.js", "files.js", "unpack.js"} {
 		p.render("dodona/"+name, name)

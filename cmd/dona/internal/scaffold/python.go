@@ -25,6 +25,7 @@ func (p *project) addPython() {
 	}
 	if p.Kind == "probe" {
 		p.add("dodona/faults.py", p.source(pythonExample+"dodona/faults.py"))
+		p.add("dodona/recheck.py", p.source(pythonExample+"dodona/recheck.py"))
 	}
 	for _, name := range []string{"build.py", "libraries.py", "unpack.py"} {
 		p.render("dodona/"+name, name)

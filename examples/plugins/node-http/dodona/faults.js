@@ -6,7 +6,7 @@
 
 /**
  * The cause of an error. It has a class only if the target is at fault.
- * @typedef {{errorClass?: ErrorClass, detail: string, status?: number}} Fault
+ * @typedef {{errorClass?: ErrorClass, detail: string, status?: number, isLocal?: boolean}} Fault
  */
 
 // The codes of the errors that only this machine or its name server causes.
@@ -30,8 +30,8 @@ const CODES = [
  */
 const TEXTS = [
   [/^[\w ]*Timeout|: (\w+ ){0,2}(timed out|timeout( expired| of \d+ms exceeded)?)$|due to connection timeout/, 'ERROR_CLASS_TIMEOUT'],
-  [/\bECONNREFUSED\b|^MaxRetriesPerRequestError/, 'ERROR_CLASS_REFUSED'],
-  [/(terminated|closed) unexpectedly|: (Connection is closed\.|stream has been aborted)$/, 'ERROR_CLASS_RESET'],
+  [/\bECONNREFUSED\b/, 'ERROR_CLASS_REFUSED'],
+  [/(terminated|closed) unexpectedly|: stream has been aborted$/, 'ERROR_CLASS_RESET'],
 ];
 
 /** @type {Record<number, ErrorClass>} */
@@ -90,7 +90,7 @@ function search(error, seen) {
     return faults.find((fault) => fault?.errorClass) ?? faults[0];
   }
   const code = typeof error.code === 'string' ? error.code : '';
-  if (LOCAL_CODES.test(code)) return { detail: text(error) };
+  if (LOCAL_CODES.test(code)) return { detail: text(error), isLocal: true };
   const errorClass = match(CODES, code) ?? libraryClass(error);
   for (const cause of [error.cause, error.original, error.originalError]) {
     const fault = search(cause, seen);

@@ -59,6 +59,7 @@ class Fault:
     error_class: Optional[str]  # an ErrorClass without its prefix; None if not the target's fault
     detail: str
     status: int = 0
+    is_local: bool = False  # this machine is known to be at fault
 
 
 def find(error: BaseException) -> Fault:
@@ -71,14 +72,14 @@ def _search(error: BaseException, seen: set[int]) -> Optional[Fault]:
         return None
     seen.add(id(error))
     if _LOCAL_NAME.search(_class_names(error)):
-        return Fault(None, _text(error))
+        return Fault(None, _text(error), is_local=True)
     if status := _http_status(error):
         return Fault("TARGET_STATUS", f"HTTP status {status}", status)
     members = getattr(error, "exceptions", None)
     if isinstance(members, tuple) and members:
         return _search_group(members, seen)
     if _is_local(error):
-        return Fault(None, _text(error))
+        return Fault(None, _text(error), is_local=True)
     error_class = _standard_class(error)
     if error_class is None:
         for cause in _causes(error):

@@ -34,7 +34,6 @@ const clients = {
   axios: (address, timeout) => axios.get(url('http', address), { timeout }),
   got: async (address, request) => (await import('got')).default(url('http', address), { timeout: { request }, retry: { limit: 0 } }),
   ioredis: (address, commandTimeout) => redis(address, { commandTimeout, maxRetriesPerRequest: 0 }).ping(),
-  'ioredis-connect': (address) => redis(address, { lazyConnect: true, retryStrategy: null }).connect(),
   pg: (address, connectionTimeoutMillis) => new pg.Client({ connectionString: url('postgres', address), connectionTimeoutMillis }).connect(),
   'pg-pool': (address, connectionTimeoutMillis) => new pg.Pool({ connectionString: url('postgres', address), connectionTimeoutMillis }).query('select 1'),
   mysql2: (address, connectTimeout) => mysql.createConnection({ uri: url('mysql', address), connectTimeout }),
