@@ -164,7 +164,7 @@ func (g *generation) begin(ctx context.Context) error {
 // calls cannot be given up, so they run aside: the end of the process ends
 // them.
 func (g *generation) connect(ctx context.Context, tmp string) error {
-	ctx, cancel := context.WithTimeout(ctx, g.limits.Handshake)
+	ctx, cancel := runner.HandshakeContext(ctx, g.limits.Handshake, g.pid)
 	defer cancel()
 	identity, err := mtls.NewClient()
 	if err != nil {
@@ -197,10 +197,7 @@ func (g *generation) connect(ctx context.Context, tmp string) error {
 		case <-done:
 			tick.Stop()
 			g.conn = conn
-			if ctx.Err() == context.DeadlineExceeded {
-				return fmt.Errorf("no handshake within %v", g.limits.Handshake)
-			}
-			return ctx.Err()
+			return context.Cause(ctx)
 		default:
 		}
 	}
@@ -271,7 +268,7 @@ func (g *generation) clientConfig(tmp string, identity mtls.Client, catch *connC
 			g.process.Store(p)
 			return p, nil
 		},
-		StartTimeout:     g.limits.Handshake + time.Second, // ours comes first
+		StartTimeout:     max(g.limits.Handshake, runner.MaxHandshakeTime) + time.Second, // ours comes first
 		AllowedProtocols: []goplugin.Protocol{goplugin.ProtocolGRPC},
 		Logger:           hclog.NewNullLogger(), // it says nothing that we do not say better
 		TLSConfig:        identity.Config,

@@ -109,7 +109,7 @@ type Backoff struct {
 // Limits are the clocks of the supervisor. Programs leave them alone; tests of
 // faults shorten them.
 type Limits struct {
-	Handshake     time.Duration // default 10 s, or 40 s for a restricted plugin
+	Handshake     time.Duration // default 10 s, or 40 s for a restricted plugin; see runner.HandshakeContext
 	Describe      time.Duration // default 2 s, or 8 s for a restricted plugin
 	Configure     time.Duration // default 5 s
 	FirstHealth   time.Duration // default 5 s

@@ -197,7 +197,7 @@ func (s *session) spawn(ctx context.Context) error {
 			s.mu.Unlock()
 			return p, nil
 		},
-		StartTimeout:     handshakeWait,
+		StartTimeout:     runner.MaxHandshakeTime + time.Second, // ctx ends first
 		AllowedProtocols: []goplugin.Protocol{goplugin.ProtocolGRPC},
 		Logger:           hclog.NewNullLogger(),
 		TLSConfig:        identity.Config,
@@ -205,6 +205,8 @@ func (s *session) spawn(ctx context.Context) error {
 		UnixSocketConfig: &goplugin.UnixSocketConfig{TempDir: dir},
 		GRPCDialOptions:  dialOptions(),
 	})
+	ctx, cancel := runner.HandshakeContext(ctx, handshakeWait, s.pid)
+	defer cancel()
 	connected := make(chan error, 1)
 	go func() {
 		var err error
@@ -218,7 +220,7 @@ func (s *session) spawn(ctx context.Context) error {
 			s.kill()
 			select {
 			case <-connected:
-				return ctx.Err()
+				return context.Cause(ctx)
 			case <-time.After(10 * time.Millisecond):
 			}
 		}
@@ -234,13 +236,23 @@ func (s *session) spawn(ctx context.Context) error {
 		if exit, ended := s.process.Exited(); ended && !exit.ByHost {
 			return fmt.Errorf("no handshake line on stdout: the process exited with %s", exit)
 		}
-		return fmt.Errorf("no handshake line on stdout within %v", handshakeWait)
+		return errors.New("no handshake line on stdout")
 	case s.process.Handshake().Version > handshake.ProtocolVersion:
 		return fmt.Errorf("plugin uses protocol %d but the host supports %d: upgrade the host", s.process.Handshake().Version, handshake.ProtocolVersion)
 	case s.process.Handshake().Version < handshake.ProtocolVersion:
 		return fmt.Errorf("plugin uses protocol %d but the host supports %d: upgrade the plugin", s.process.Handshake().Version, handshake.ProtocolVersion)
 	}
 	return err
+}
+
+// pid returns the process ID, or 0 before there is a process.
+func (s *session) pid() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.process == nil {
+		return 0
+	}
+	return s.process.PID()
 }
 
 func (s *session) note(to *[]string, line []byte) {
