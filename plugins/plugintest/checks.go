@@ -200,7 +200,7 @@ func checkDeadline(ctx context.Context, r *run) error {
 	drain, cancel := context.WithTimeout(ctx, patience+slack)
 	defer cancel()
 	_, err = pluginv1.NewLifecycleClient(c.conn).Drain(drain, &pluginv1.DrainRequest{Deadline: durationpb.New(patience)})
-	const do = "honor context cancellation: pass ctx to blocking calls, select on ctx.Done() and check it in loops"
+	do := r.target.advice().cancel
 	if err != nil {
 		return broke(do, "Drain failed after %d calls were canceled or timed out: %v", n, err)
 	}
@@ -220,7 +220,7 @@ func checkConcurrency(ctx context.Context, r *run) error {
 		n = 200
 	}
 	atOnce := min(n, c.concurrency())
-	do := fmt.Sprintf("this plugin receives up to %d concurrent calls; synchronize shared state or lower MaxConcurrency", c.concurrency())
+	do := fmt.Sprintf("this plugin receives up to %d concurrent calls; synchronize shared state or lower %s", c.concurrency(), r.target.advice().concurrency)
 	ctx, cancel := context.WithTimeout(ctx, checkWait/2)
 	defer cancel()
 	if err := c.many(ctx, n, atOnce); err != nil {
@@ -241,7 +241,7 @@ func checkConcurrency(ctx context.Context, r *run) error {
 }
 
 func checkInputs(ctx context.Context, r *run) error {
-	const do = "return a response or an error for any input: missing fields are nil or zero, numbers may be NaN, and messages can reach 16 MiB"
+	const do = "return a response or an error for any input: missing fields are absent or zero, numbers may be NaN, and messages can reach 16 MiB"
 	c, err := r.caller(ctx, r.talking)
 	if err != nil {
 		return err
@@ -261,7 +261,7 @@ func checkInputs(ctx context.Context, r *run) error {
 }
 
 func checkPanic(ctx context.Context, r *run) error {
-	const do = "recover from panics in goroutines you start; the SDK recovers only in the call's own goroutine"
+	do := r.target.advice().crash
 	c, err := r.caller(ctx, r.talking)
 	if err != nil {
 		return err

@@ -109,7 +109,7 @@ func checkNoLateSuccess(ctx context.Context, r *run) error {
 
 // checkUnresponsive requires a valid response on time, and returns it with the time it took.
 func (c *caller) checkUnresponsive(ctx context.Context, timeout time.Duration) (timedObservation, error) {
-	const do = "when ctx expires, return FAILURE with ERROR_CLASS_TIMEOUT or the context error; return SUCCESS only for an observed success"
+	do := c.target.advice().timeout + "; return SUCCESS only for an observed success"
 	var bad error
 	// One that only looks late, because the machine is busy, is not late twice.
 	for range 3 {
@@ -123,7 +123,7 @@ func (c *caller) checkUnresponsive(ctx context.Context, timeout time.Duration) (
 		case o.Result == controlplanev1.HealthObservation_RESULT_SUCCESS && took >= timeout:
 			bad = broke(do, "an unresponsive endpoint was reported as SUCCESS after %v, past the %v timeout", took, timeout)
 		case took > timeout+probe.Slack || err != nil && broken(err):
-			bad = broke("respond within the request timeout plus one second", "unresponsive endpoint, timeout %v: after %v got %v", timeout, took, orNil(err))
+			bad = broke("respond within the request timeout plus one second; "+c.target.advice().timeout, "unresponsive endpoint, timeout %v: after %v got %v", timeout, took, orNil(err))
 		default:
 			return timedObservation{o, took}, nil
 		}
@@ -166,7 +166,7 @@ func succeedsOnClosedPort(ctx context.Context, s *session) bool {
 
 // checkNoDataNoPass asks when there is nothing to measure.
 func checkNoDataNoPass(ctx context.Context, r *run) error {
-	const do = "return nil or VERDICT_MISSING when there is no data (no requests, server or rows, or NaN); a canary without traffic must not pass"
+	do := "return " + r.target.advice().noData + " or VERDICT_MISSING when there is no data (no requests, server or rows, or NaN); a canary without traffic must not pass"
 	nothing := r.target.noData
 	if nothing == "" {
 		nothing = r.target.config

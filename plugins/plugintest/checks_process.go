@@ -51,7 +51,7 @@ func ends(ctx context.Context, r *run, what, do string, ask func(*session) error
 }
 
 func checkLogs(ctx context.Context, r *run) error {
-	const do = `log one JSON object per line to stderr, with the string fields "@level" (trace, debug, info, warn, error), "@message" and "@timestamp"; use plugin.Logger or hclog with JSONFormat`
+	do := `log one JSON object per line to stderr, with the string fields "@level" (trace, debug, info, warn, error), "@message" and "@timestamp"; ` + r.target.advice().logger
 	c, err := r.caller(ctx, r.talking)
 	if err != nil {
 		return err
@@ -129,7 +129,7 @@ func checkLeaks(ctx context.Context, r *run) error {
 			return nil
 		}
 	}
-	return broke("release per-call resources: close files and response bodies, stop goroutines when ctx is done, and limit map sizes",
+	return broke("release per-call resources: "+r.target.advice().leaks,
 		"after %d calls, usage grew by %s during the last %d", n+n, grown(), n/2)
 }
 
