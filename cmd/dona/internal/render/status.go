@@ -191,11 +191,12 @@ func (s Style) endpoints(reply *donav1.StatusReply) []string {
 	sortedEndpoints := slices.SortedFunc(slices.Values(endpoints), func(a, b *donav1.Endpoint) int {
 		return cmp.Or(cmp.Compare(a.GetVariant(), b.GetVariant()), cmp.Compare(a.GetId(), b.GetId()))
 	})
+	weights := planWeights(reply.GetConfig())
 	for i, e := range sortedEndpoints {
 		if i == endpointLines {
 			break
 		}
-		weight := strconv.FormatUint(uint64(e.GetLbWeight()), 10)
+		weight := weights[e.GetId()]
 		switch {
 		case slices.Contains(starting, e):
 			weight = "starting"
@@ -218,7 +219,10 @@ func (s Style) endpoints(reply *donav1.StatusReply) []string {
 	if more := len(endpoints) - endpointLines; more > 0 {
 		lines = append(lines, s.Dim(fmt.Sprintf("and %d more (use --json to list all)", more)))
 	}
-	return lines
+	if connections.GetTcp() {
+		return lines
+	}
+	return append(lines, s.zoneWeightsNote(reply.GetConfig().GetPlan())...)
 }
 
 // lastResort lists the endpoints that serve only requests without an eligible endpoint.
