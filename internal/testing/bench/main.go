@@ -82,6 +82,7 @@ var jobs = append([]job{
 	{"xds", "one endpoint change to 1,000 xDS clients in another process", only(xdsJob), false},
 	{"memory", "host heap per idle watcher, with 10,000 watchers in another process", only(memoryRows), false},
 	{"pool", "worker snapshots, runtime reports, extractions and proxy picks", only(poolJob), false},
+	{"pool-idle", "dona pool serve with an unchanged list and no requests, in all of its processes", only(poolIdleJob), false},
 	{"checker", "checking 10,000 proxies every 30 s with real host and checker processes", only(checkerJob), false},
 	{"gateway", "proxy-gateway vs. other forward proxies, using the same upstream proxies", gatewayJob, true},
 	{"gateways", "CPU per keep-alive request with one and with four gateways on one host", gatewaysJob, false},
