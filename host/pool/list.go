@@ -8,6 +8,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -64,6 +65,20 @@ func (l Listed) annotate(s *statev1.ProxyState, now time.Time, ttl, margin time.
 		s.ExpiresMs = min(s.ExpiresMs, max(l.Expires.UnixMilli(), now.UnixMilli()))
 		s.UsableMs = min(s.UsableMs, s.ExpiresMs-margin.Milliseconds())
 	}
+}
+
+// describes reports whether annotate would change only the times of a proxy from a source.
+func (l Listed) describes(s *statev1.ProxyState) bool {
+	var labels map[string]string
+	if l.Labels != nil {
+		labels = *l.Labels
+	}
+	protocol := statev1.ProxyState{State: s.State, Protocol: s.Protocol, ActualProtocol: s.ActualProtocol, ProtocolHint: s.ProtocolHint}
+	l.setProtocol(&protocol)
+	sameProtocol := protocol.Protocol == s.Protocol && protocol.ActualProtocol == s.ActualProtocol && protocol.ProtocolHint == s.ProtocolHint
+	sameLine := s.SecretRef == l.SecretRef && s.SourceLine == uint32(l.line) && maps.Equal(s.Labels, labels)
+	withinCap := l.Expires.IsZero() || s.ExpiresMs <= l.Expires.UnixMilli()
+	return sameProtocol && sameLine && withinCap
 }
 
 // ProxyID names a proxy of an upstream: the same one of every list and on every host.
@@ -188,6 +203,16 @@ const listAtOnce = 500
 // does what is left. record, which may be nil, is called in each; first says in which.
 // If the upstream becomes full, its proxies are still refreshed before the error is returned.
 func (p *Pool) List(ctx context.Context, upstream string, listed []Listed, ttl time.Duration, record func(tx store.Tx, first bool, added uint32) error) (added, refreshed uint32, err error) {
+	added, refreshed, err = p.listAt(ctx, upstream, listed, ttl, time.Time{}, record)
+	complete := err == nil || refusal.Is(err, refusal.Exhausted)
+	if complete && len(listed) > 0 && listed[0].FromSource { // for the proxies that it has left out
+		err = cmp.Or(p.Confirmations().apply(ctx, upstream), err)
+	}
+	return added, refreshed, err
+}
+
+// listAt lists all proxies as of one time. If at is zero, that is the first transaction's.
+func (p *Pool) listAt(ctx context.Context, upstream string, listed []Listed, ttl time.Duration, at time.Time, record func(tx store.Tx, first bool, added uint32) error) (added, refreshed uint32, err error) {
 	if len(listed) > bulkSize {
 		defer p.bulk.begin()()
 	}
@@ -196,7 +221,7 @@ func (p *Pool) List(ctx context.Context, upstream string, listed []Listed, ttl t
 	for some := range slices.Chunk(sortedByID(upstream, listed), listAtOnce) {
 		var done listResult
 		if err := p.o.Store.Update(ctx, store.Hard, func(tx store.Tx) (err error) {
-			if done, err = p.list(tx, upstream, some, ttl); err != nil || record == nil {
+			if done, err = p.list(tx, upstream, some, ttl, at); err != nil || record == nil {
 				return err
 			}
 			return record(tx, first, done.added)
@@ -204,7 +229,7 @@ func (p *Pool) List(ctx context.Context, upstream string, listed []Listed, ttl t
 			return added, refreshed, err
 		}
 		added, refreshed, first = added+done.added, refreshed+done.refreshed, false
-		full = cmp.Or(full, done.full)
+		full, at = cmp.Or(full, done.full), done.at
 	}
 	return added, refreshed, full
 }
@@ -221,12 +246,13 @@ func sortedByID(upstream string, listed []Listed) []Listed {
 }
 
 type listResult struct {
+	at               time.Time
 	added, refreshed uint32
 	full             error // the new proxies did not fit and were skipped
 }
 
 // list is one transaction of List.
-func (p *Pool) list(tx store.Tx, upstream string, listed []Listed, ttl time.Duration) (done listResult, err error) {
+func (p *Pool) list(tx store.Tx, upstream string, listed []Listed, ttl time.Duration, at time.Time) (done listResult, err error) {
 	have, err := p.inForce(tx)
 	if err != nil {
 		return done, err
@@ -239,7 +265,11 @@ func (p *Pool) list(tx store.Tx, upstream string, listed []Listed, ttl time.Dura
 		ttl = u.TTL
 	}
 	now := tx.Now()
-	expires := now.Add(ttl)
+	if at.IsZero() {
+		at = now
+	}
+	done.at = at
+	expires := at.Add(ttl)
 	usable := expires.Add(-have.times.SafetyMargin)
 	ids, keys := make([]string, len(listed)), make([]string, len(listed))
 	for i, l := range listed {
@@ -278,7 +308,7 @@ func (p *Pool) list(tx store.Tx, upstream string, listed []Listed, ttl time.Dura
 				Id: id, Upstream: upstream, Protocol: l.Protocol, Host: l.Host, Port: uint32(l.Port), SecretRef: l.SecretRef,
 				ExpiresMs: expires.UnixMilli(), UsableMs: usable.UnixMilli(), State: ownership.New,
 			}
-			l.annotate(proxy, now, ttl, have.times.SafetyMargin)
+			l.annotate(proxy, at, ttl, have.times.SafetyMargin)
 			proxies[id] = proxy // the list may repeat it
 			if err := saveProxy(tx, nil, proxy); err != nil {
 				return done, err
@@ -295,7 +325,7 @@ func (p *Pool) list(tx store.Tx, upstream string, listed []Listed, ttl time.Dura
 		old := clone(proxy)
 		owes := ownership.Refresh(proxy, expires.UnixMilli(), usable.UnixMilli())
 		proxy.SecretRef = l.SecretRef
-		l.annotate(proxy, now, ttl, have.times.SafetyMargin)
+		l.annotate(proxy, at, ttl, have.times.SafetyMargin)
 		if err := saveProxy(tx, old, proxy); err != nil {
 			return done, err
 		}

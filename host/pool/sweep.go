@@ -2,6 +2,7 @@ package pool
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -18,12 +19,13 @@ func equalStrings(a, b []string) bool { return slices.Equal(a, b) }
 // Sweep ends what is over: proxies whose time has come, what dead workers owned,
 // answers of extractions that are not remembered any longer.
 func (p *Pool) Sweep(ctx context.Context) error {
+	renewErr := p.Confirmations().applyDue(ctx) // first, because it postpones expiry
 	for _, step := range []func(context.Context) error{p.expire, p.bury, p.forget} {
 		if err := step(ctx); err != nil {
-			return err
+			return errors.Join(renewErr, err)
 		}
 	}
-	return nil
+	return renewErr
 }
 
 // expire ends the proxies whose time is over, and forgets those that ended a while

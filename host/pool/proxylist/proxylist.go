@@ -8,12 +8,15 @@ package proxylist
 
 import (
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"strconv"
 	"time"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 
+	"github.com/dodona-project/dodona/host/pool/internal/notes"
 	"github.com/dodona-project/dodona/host/pool/secret"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 	"github.com/dodona-project/dodona/sdk/worker/upstream"
@@ -50,6 +53,16 @@ func (e Entry) Labels() map[string]string {
 		return nil
 	}
 	return *e.labels
+}
+
+// Equal reports whether two entries have the same content, including their credentials.
+func (e Entry) Equal(other Entry) bool {
+	sameProtocol := e.Protocol == other.Protocol && e.Scheme == other.Scheme
+	samePlace := e.Host == other.Host && e.Port == other.Port && e.Line == other.Line
+	sameLogins := e.Credential.Equal(other.Credential) && slices.EqualFunc(notes.Logins(e), notes.Logins(other), secret.Credential.Equal)
+	sameNotes := e.Expires.Equal(other.Expires) && maps.Equal(e.Labels(), other.Labels())
+	sameProxy := sameProtocol && samePlace
+	return sameProxy && sameLogins && sameNotes
 }
 
 // Address is host:port.

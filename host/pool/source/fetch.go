@@ -118,7 +118,7 @@ func (r *reader) fetch(ctx context.Context, at *url.URL, header http.Header, lim
 	defer func() { _ = answer.Body.Close() }()
 	reply := &response{url: cmp.Or(answer.Request, request).URL, status: answer.StatusCode, header: answer.Header}
 	switch {
-	case reply.status == http.StatusNotModified && r.etag != "" && header.Get("If-None-Match") == r.etag:
+	case reply.status == http.StatusNotModified && r.version.etag != "" && header.Get("If-None-Match") == r.version.etag:
 		return nil, errNotModified
 	case reply.status != http.StatusOK:
 		return reply, nil

@@ -28,39 +28,46 @@ var (
 )
 
 // download adds all pages of an http source to list. If any page fails, the read fails,
-// because a partial list would remove the other proxies. Only a single page has an etag.
-func (r *reader) download(ctx context.Context, list *proxylist.Reader) (etag string, err error) {
+// because a partial list would remove the other proxies. Only a single page has a version.
+func (r *reader) download(ctx context.Context, list *proxylist.Reader) (v version, err error) {
 	header, err := r.headers()
 	if err != nil {
-		return "", err
+		return v, err
 	}
 	at, err := url.Parse(r.source.URL)
 	if err != nil {
-		return "", errors.New("invalid list URL")
+		return v, errors.New("invalid list URL")
 	}
-	if r.etag != "" && r.last != nil {
-		header.Set("If-None-Match", r.etag)
+	if r.version.etag != "" {
+		header.Set("If-None-Match", r.version.etag)
 	}
+	v = r.version // if the server answers that it is current
 	p := pager{Pagination: r.source.Pagination, list: list}
 	for n, budget := 1, MaxBytes; n <= maxPages; n++ {
 		reply, err := r.fetchPage(ctx, at, header, budget, n > 1)
+		if err == nil && n == 1 && reply.status == http.StatusOK {
+			v = version{reply.header.Get("ETag"), digestOf(reply.body, reply.header.Values("Link")...)}
+			if v.digest == r.version.digest {
+				err = errNotModified
+			}
+		}
 		if err == nil {
 			at, err = p.add(at, reply)
 		}
 		switch {
 		case err != nil && n > 1:
-			return "", fmt.Errorf("page %d: %w", n, err)
+			return v, fmt.Errorf("page %d: %w", n, err)
 		case err != nil:
-			return "", err
+			return v, err
 		case at == nil && n > 1:
-			return "", nil
+			return version{}, nil
 		case at == nil:
-			return reply.header.Get("ETag"), nil
+			return v, nil
 		}
 		budget -= len(reply.body)
 		header.Del("If-None-Match")
 	}
-	return "", fmt.Errorf("the list has more than %d pages; request larger pages in source.url", maxPages)
+	return v, fmt.Errorf("the list has more than %d pages; request larger pages in source.url", maxPages)
 }
 
 // A pager follows the pages of one read.

@@ -58,7 +58,7 @@ type reader struct {
 	client  *http.Client
 	secrets *secret.Resolver
 	timeout time.Duration // of one request; 0 = the default
-	etag    string        // of last
+	version version       // of last
 	last    *List         // nil before the first good read
 }
 
@@ -69,45 +69,46 @@ var errNone = errors.New("has no usable proxy")
 // read reads the source once. The error holds nothing of the list, and nothing of
 // an URL, which may hold a token.
 func (r *reader) read(ctx context.Context, now time.Time) (*List, error) {
-	list, etag, err := r.once(ctx, now)
+	list, v, err := r.once(ctx, now)
 	if err == nil {
-		r.last, r.etag = list, etag
+		r.last, r.version = list, v
 	} else if errors.Is(err, errNone) && r.last != nil {
 		err = fmt.Errorf("%w; keeping the last good list (to stop using its proxies, disable the upstream)", err)
 	}
 	return list, err
 }
 
-func (r *reader) once(ctx context.Context, now time.Time) (list *List, etag string, err error) {
+func (r *reader) once(ctx context.Context, now time.Time) (list *List, v version, err error) {
 	if r.source.Type == poolconfig.Static {
 		entries, rejected := proxylist.ParseAll(r.source.Proxies, r.list)
 		list, err = r.take(entries, rejected, now)
-		return list, "", err
+		return list, v, err
 	}
 	parsed, err := r.parser(ctx, now)
 	if err != nil {
-		return nil, "", err
+		return nil, v, err
 	}
 	if r.source.Type == poolconfig.File {
-		err = r.readFile(parsed)
+		v, err = r.readFile(parsed)
 	} else {
-		etag, err = r.download(ctx, parsed)
+		v, err = r.download(ctx, parsed)
 	}
 	if errors.Is(err, errNotModified) {
 		again := *r.last
 		again.Read = now
-		return &again, r.etag, nil
+		return &again, v, nil
 	}
 	if err != nil {
-		return nil, "", err
+		return nil, v, err
 	}
 	if slices.ContainsFunc(parsed.Entries, func(e proxylist.Entry) bool { return !e.Expires.IsZero() }) {
-		etag = "" // the same response gives another list later
+		v = version{} // the same text gives another list later
 	}
 	if list, err = r.take(parsed.Entries, parsed.Rejected, now); err == nil {
 		list.Layout = parsed.Layout()
+		list.shareEntries(r.last)
 	}
-	return list, etag, err
+	return list, v, err
 }
 
 func (r *reader) parser(ctx context.Context, now time.Time) (*proxylist.Reader, error) {
@@ -124,18 +125,21 @@ func (r *reader) parser(ctx context.Context, now time.Time) (*proxylist.Reader, 
 	return proxylist.NewReader(o)
 }
 
-func (r *reader) readFile(list *proxylist.Reader) error {
+func (r *reader) readFile(list *proxylist.Reader) (v version, err error) {
 	if r.dir == "" {
-		return errors.New("file sources require a lists directory on this host; set pool.lists_dir")
+		return v, errors.New("file sources require a lists directory on this host; set pool.lists_dir")
 	}
 	text, err := secret.ReadBelow(r.dir, r.source.Path, MaxBytes)
-	if err == nil {
-		_, err = list.Add(text)
-	}
 	if err != nil {
-		return fmt.Errorf("the list %w", err)
+		return v, fmt.Errorf("the list %w", err)
 	}
-	return nil
+	if v.digest = digestOf(text); v == r.version {
+		return v, errNotModified
+	}
+	if _, err := list.Add(text); err != nil {
+		return v, fmt.Errorf("the list %w", err)
+	}
+	return v, nil
 }
 
 func (r *reader) take(entries []proxylist.Entry, rejected []proxylist.Rejected, now time.Time) (*List, error) {

@@ -66,6 +66,7 @@ type Supplier struct {
 	listed map[string]time.Time
 	failed map[string]bool // upstreams whose list the pool has not taken
 
+	taken    map[string]*taken        // by upstream
 	synced   map[string][]string      // by upstream: the proxy IDs that it was last pruned to
 	rejected map[string][]string      // by upstream: the rejected lines last logged
 	recheck  map[string]time.Duration // by upstream: how long after listed to choose logins again; 0 = never
@@ -91,6 +92,7 @@ func New(p Pool, o Options) *Supplier {
 	}
 	o.Every, o.Secrets = cmp.Or(o.Every, time.Second), cmp.Or(o.Secrets, 10*time.Second)
 	s := &Supplier{pool: p, o: o, log: o.Logger, held: map[string]held{}, wrong: map[string]string{}, full: map[string]string{}, listed: map[string]time.Time{}, failed: map[string]bool{}}
+	s.taken = map[string]*taken{}
 	s.synced, s.rejected = map[string][]string{}, map[string][]string{}
 	s.recheck, s.reread = map[string]time.Duration{}, map[string]time.Time{}
 	o.Sources.Secrets = o.Resolver
@@ -114,6 +116,9 @@ func (s *Supplier) Credential(ref string, version uint32) (c secret.Credential, 
 	h, ok := s.held[ref]
 	if !ok {
 		s.readEarly(ref)
+	}
+	if h.version != 0 && h.version != version {
+		delete(s.taken, h.upstream) // so that the next read compares its credentials with the store
 	}
 	if !ok || h.version == 0 || h.version != version {
 		return secret.Credential{}, false
@@ -233,6 +238,7 @@ func (s *Supplier) forget(c *poolconfig.Config) {
 	for _, m := range []map[string][]string{s.synced, s.rejected} {
 		maps.DeleteFunc(m, func(name string, _ []string) bool { return !upstreams[name] })
 	}
+	clear(s.taken)
 	maps.DeleteFunc(s.reread, func(name string, _ time.Time) bool { return !upstreams[name] })
 	maps.DeleteFunc(s.recheck, func(name string, _ time.Duration) bool { return !upstreams[name] })
 	maps.DeleteFunc(s.failed, func(name string, _ bool) bool { return !upstreams[name] })
@@ -348,47 +354,73 @@ func (s *Supplier) take(ctx context.Context, upstream string) {
 	if !ok || !u.Enabled {
 		return
 	}
-	s.mu.Lock()
-	full := s.full[upstream]
-	if s.wrong[upstream] != full { // that one stays visible during the retry
-		delete(s.wrong, upstream)
-	}
-	s.mu.Unlock()
 	s.logRejected(upstream, list)
-	entries, pending, loginErr := s.chooseLogins(ctx, u, list.Entries)
-	ids, err := s.proxyIDs(ctx, u, entries)
-	done := false
-	if err = cmp.Or(loginErr, err); err == nil {
-		if listed, found := s.entries(u, entries, ids); s.settle(ctx, found) {
-			_, _, err = s.pool.List(ctx, upstream, listed, 0, nil)
-			if err == nil || refusal.Is(err, refusal.Exhausted) { // pruning makes space for the retry
-				err = cmp.Or(err, s.prune(ctx, u, listed))
-			}
-			done = err == nil
-		}
+	entries, pending, err := s.chooseLogins(ctx, u, list.Entries)
+	var written *taken
+	confirmed := err == nil && s.confirm(ctx, c, u, list, entries)
+	if err == nil && !confirmed {
+		written, err = s.write(ctx, u, &taken{config: c, list: list, entries: entries})
 	}
 	if err != nil {
 		s.complain(ctx, "list the proxies of "+upstream, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	full := s.full[upstream]
 	if delete(s.full, upstream); refusal.Is(err, refusal.Exhausted) {
 		s.wrong[upstream], s.full[upstream] = err.Error(), err.Error()
 	} else if s.wrong[upstream] == full {
 		delete(s.wrong, upstream)
 	}
-	s.failed[upstream] = !done
+	if !confirmed { // a confirmation does not answer a relist that was requested meanwhile
+		s.taken[upstream], s.failed[upstream] = written, written == nil
+	}
 	// Listing renews the proxies, so it must stop once their source has become unreadable.
 	if age := time.Since(list.Read); pending && age < u.TTL/3 {
 		s.recheck[upstream] = max(s.o.Every, age)
 	} else {
 		delete(s.recheck, upstream)
 	}
-	if done {
+	if confirmed || written != nil {
 		s.listed[upstream] = time.Now()
+	}
+	if written != nil {
 		maps.DeleteFunc(s.held, func(_ string, h held) bool { // of proxies that the list had too long ago
-			return h.upstream == upstream && time.Since(h.seen) > u.TTL
+			return h.upstream == upstream && time.Since(h.seen) > u.TTL+pool.MaxExpiryLag
 		})
+	}
+}
+
+// write lists every entry. It returns t with the result, or nil if the pool has not taken it.
+func (s *Supplier) write(ctx context.Context, u *poolconfig.Upstream, t *taken) (_ *taken, err error) {
+	s.clearProblem(u.Name)
+	if t.ids, err = s.proxyIDs(ctx, u, t.entries); err != nil {
+		return nil, err
+	}
+	listed, found := s.entries(u, t.entries, t.ids)
+	if !s.settle(ctx, found) {
+		return nil, nil // it has logged the reason
+	}
+	_, _, err = s.pool.List(ctx, u.Name, listed, 0, nil)
+	if err == nil || refusal.Is(err, refusal.Exhausted) { // pruning makes space for the retry
+		err = cmp.Or(err, s.prune(ctx, u, listed))
+	}
+	if err != nil {
+		return nil, err
+	}
+	t.listed = make(map[string]pool.Listed, len(listed))
+	for _, l := range listed {
+		t.listed[pool.ProxyID(u.Name, l)] = l
+	}
+	return t, nil
+}
+
+// clearProblem forgets the problem of a list's credentials before they are examined again.
+func (s *Supplier) clearProblem(upstream string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.wrong[upstream] != s.full[upstream] { // that one stays visible during the retry
+		delete(s.wrong, upstream)
 	}
 }
 

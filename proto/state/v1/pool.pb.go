@@ -252,7 +252,7 @@ type ProxyState struct {
 	Drained         v1.DrainTicket_State `protobuf:"varint,21,opt,name=drained,proto3,enum=controlplane.v1.DrainTicket_State" json:"drained,omitempty"`
 	DrainedBarrier  uint64               `protobuf:"varint,22,opt,name=drained_barrier,json=drainedBarrier,proto3" json:"drained_barrier,omitempty"`
 	ExtractionId    string               `protobuf:"bytes,23,opt,name=extraction_id,json=extractionId,proto3" json:"extraction_id,omitempty"`                                            // EXTRACTED: by which
-	ListedMs        int64                `protobuf:"varint,24,opt,name=listed_ms,json=listedMs,proto3" json:"listed_ms,omitempty"`                                                       // when its source last listed it; 0 = unknown or never
+	ListedMs        int64                `protobuf:"varint,24,opt,name=listed_ms,json=listedMs,proto3" json:"listed_ms,omitempty"`                                                       // when its source last listed it, but see ListConfirmation; 0 = unknown or never
 	ImportedUntilMs int64                `protobuf:"varint,25,opt,name=imported_until_ms,json=importedUntilMs,proto3" json:"imported_until_ms,omitempty"`                                // source reconciliation keeps it until then
 	Labels          map[string]string    `protobuf:"bytes,26,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`  // from its list; they override the upstream's
 	UnlistedMs      int64                `protobuf:"varint,32,opt,name=unlisted_ms,json=unlistedMs,proto3" json:"unlisted_ms,omitempty"`                                                 // when its removal was deferred; void if 0 or before listed_ms
@@ -517,6 +517,68 @@ func (x *ProxyState) GetProtocolHint() bool {
 	return false
 }
 
+// pool/confirmed/<upstream>: a read that found the upstream's list unchanged, and that its
+// proxies' records do not show yet. Index pool/confirmed, by when they must: the upstreams. Soft.
+type ListConfirmation struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ListedMs      int64                  `protobuf:"varint,1,opt,name=listed_ms,json=listedMs,proto3" json:"listed_ms,omitempty"` // it covers the proxies with this listed_ms
+	ConfirmedMs   int64                  `protobuf:"varint,2,opt,name=confirmed_ms,json=confirmedMs,proto3" json:"confirmed_ms,omitempty"`
+	TtlMs         int64                  `protobuf:"varint,3,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListConfirmation) Reset() {
+	*x = ListConfirmation{}
+	mi := &file_state_v1_pool_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListConfirmation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListConfirmation) ProtoMessage() {}
+
+func (x *ListConfirmation) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_pool_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListConfirmation.ProtoReflect.Descriptor instead.
+func (*ListConfirmation) Descriptor() ([]byte, []int) {
+	return file_state_v1_pool_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ListConfirmation) GetListedMs() int64 {
+	if x != nil {
+		return x.ListedMs
+	}
+	return 0
+}
+
+func (x *ListConfirmation) GetConfirmedMs() int64 {
+	if x != nil {
+		return x.ConfirmedMs
+	}
+	return 0
+}
+
+func (x *ListConfirmation) GetTtlMs() int64 {
+	if x != nil {
+		return x.TtlMs
+	}
+	return 0
+}
+
 // pool/worker/<id>: a worker and its session. Index pool/workers, score 0: the ids.
 // It stays after the session's end as long as the worker owns or holds a proxy.
 type WorkerState struct {
@@ -537,7 +599,7 @@ type WorkerState struct {
 
 func (x *WorkerState) Reset() {
 	*x = WorkerState{}
-	mi := &file_state_v1_pool_proto_msgTypes[4]
+	mi := &file_state_v1_pool_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -549,7 +611,7 @@ func (x *WorkerState) String() string {
 func (*WorkerState) ProtoMessage() {}
 
 func (x *WorkerState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_pool_proto_msgTypes[4]
+	mi := &file_state_v1_pool_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -562,7 +624,7 @@ func (x *WorkerState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerState.ProtoReflect.Descriptor instead.
 func (*WorkerState) Descriptor() ([]byte, []int) {
-	return file_state_v1_pool_proto_rawDescGZIP(), []int{4}
+	return file_state_v1_pool_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *WorkerState) GetWorkerId() string {
@@ -654,7 +716,7 @@ type WorkerSnapshots struct {
 
 func (x *WorkerSnapshots) Reset() {
 	*x = WorkerSnapshots{}
-	mi := &file_state_v1_pool_proto_msgTypes[5]
+	mi := &file_state_v1_pool_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -666,7 +728,7 @@ func (x *WorkerSnapshots) String() string {
 func (*WorkerSnapshots) ProtoMessage() {}
 
 func (x *WorkerSnapshots) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_pool_proto_msgTypes[5]
+	mi := &file_state_v1_pool_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -679,7 +741,7 @@ func (x *WorkerSnapshots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerSnapshots.ProtoReflect.Descriptor instead.
 func (*WorkerSnapshots) Descriptor() ([]byte, []int) {
-	return file_state_v1_pool_proto_rawDescGZIP(), []int{5}
+	return file_state_v1_pool_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *WorkerSnapshots) GetSessionId() string {
@@ -757,7 +819,7 @@ type SnapshotReference struct {
 
 func (x *SnapshotReference) Reset() {
 	*x = SnapshotReference{}
-	mi := &file_state_v1_pool_proto_msgTypes[6]
+	mi := &file_state_v1_pool_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -769,7 +831,7 @@ func (x *SnapshotReference) String() string {
 func (*SnapshotReference) ProtoMessage() {}
 
 func (x *SnapshotReference) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_pool_proto_msgTypes[6]
+	mi := &file_state_v1_pool_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -782,7 +844,7 @@ func (x *SnapshotReference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReference.ProtoReflect.Descriptor instead.
 func (*SnapshotReference) Descriptor() ([]byte, []int) {
-	return file_state_v1_pool_proto_rawDescGZIP(), []int{6}
+	return file_state_v1_pool_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SnapshotReference) GetVersion() uint64 {
@@ -831,7 +893,7 @@ type WorkerRuntime struct {
 
 func (x *WorkerRuntime) Reset() {
 	*x = WorkerRuntime{}
-	mi := &file_state_v1_pool_proto_msgTypes[7]
+	mi := &file_state_v1_pool_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -843,7 +905,7 @@ func (x *WorkerRuntime) String() string {
 func (*WorkerRuntime) ProtoMessage() {}
 
 func (x *WorkerRuntime) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_pool_proto_msgTypes[7]
+	mi := &file_state_v1_pool_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -856,7 +918,7 @@ func (x *WorkerRuntime) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerRuntime.ProtoReflect.Descriptor instead.
 func (*WorkerRuntime) Descriptor() ([]byte, []int) {
-	return file_state_v1_pool_proto_rawDescGZIP(), []int{7}
+	return file_state_v1_pool_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *WorkerRuntime) GetSessionId() string {
@@ -937,7 +999,7 @@ type RuntimeCounters struct {
 
 func (x *RuntimeCounters) Reset() {
 	*x = RuntimeCounters{}
-	mi := &file_state_v1_pool_proto_msgTypes[8]
+	mi := &file_state_v1_pool_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -949,7 +1011,7 @@ func (x *RuntimeCounters) String() string {
 func (*RuntimeCounters) ProtoMessage() {}
 
 func (x *RuntimeCounters) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_pool_proto_msgTypes[8]
+	mi := &file_state_v1_pool_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -962,7 +1024,7 @@ func (x *RuntimeCounters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RuntimeCounters.ProtoReflect.Descriptor instead.
 func (*RuntimeCounters) Descriptor() ([]byte, []int) {
-	return file_state_v1_pool_proto_rawDescGZIP(), []int{8}
+	return file_state_v1_pool_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RuntimeCounters) GetCounters() []*v1.RuntimeCounter {
@@ -1019,7 +1081,7 @@ type WorkerOutcomes struct {
 
 func (x *WorkerOutcomes) Reset() {
 	*x = WorkerOutcomes{}
-	mi := &file_state_v1_pool_proto_msgTypes[9]
+	mi := &file_state_v1_pool_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1031,7 +1093,7 @@ func (x *WorkerOutcomes) String() string {
 func (*WorkerOutcomes) ProtoMessage() {}
 
 func (x *WorkerOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_pool_proto_msgTypes[9]
+	mi := &file_state_v1_pool_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1044,7 +1106,7 @@ func (x *WorkerOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerOutcomes.ProtoReflect.Descriptor instead.
 func (*WorkerOutcomes) Descriptor() ([]byte, []int) {
-	return file_state_v1_pool_proto_rawDescGZIP(), []int{9}
+	return file_state_v1_pool_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *WorkerOutcomes) GetSessionId() string {
@@ -1078,7 +1140,7 @@ type WorkerDrains struct {
 
 func (x *WorkerDrains) Reset() {
 	*x = WorkerDrains{}
-	mi := &file_state_v1_pool_proto_msgTypes[10]
+	mi := &file_state_v1_pool_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1090,7 +1152,7 @@ func (x *WorkerDrains) String() string {
 func (*WorkerDrains) ProtoMessage() {}
 
 func (x *WorkerDrains) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_pool_proto_msgTypes[10]
+	mi := &file_state_v1_pool_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1103,7 +1165,7 @@ func (x *WorkerDrains) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerDrains.ProtoReflect.Descriptor instead.
 func (*WorkerDrains) Descriptor() ([]byte, []int) {
-	return file_state_v1_pool_proto_rawDescGZIP(), []int{10}
+	return file_state_v1_pool_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *WorkerDrains) GetTickets() []*DrainState {
@@ -1129,7 +1191,7 @@ type DrainState struct {
 
 func (x *DrainState) Reset() {
 	*x = DrainState{}
-	mi := &file_state_v1_pool_proto_msgTypes[11]
+	mi := &file_state_v1_pool_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1141,7 +1203,7 @@ func (x *DrainState) String() string {
 func (*DrainState) ProtoMessage() {}
 
 func (x *DrainState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_pool_proto_msgTypes[11]
+	mi := &file_state_v1_pool_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1154,7 +1216,7 @@ func (x *DrainState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainState.ProtoReflect.Descriptor instead.
 func (*DrainState) Descriptor() ([]byte, []int) {
-	return file_state_v1_pool_proto_rawDescGZIP(), []int{11}
+	return file_state_v1_pool_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DrainState) GetProxyId() string {
@@ -1223,7 +1285,7 @@ type Shortfall struct {
 
 func (x *Shortfall) Reset() {
 	*x = Shortfall{}
-	mi := &file_state_v1_pool_proto_msgTypes[12]
+	mi := &file_state_v1_pool_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1235,7 +1297,7 @@ func (x *Shortfall) String() string {
 func (*Shortfall) ProtoMessage() {}
 
 func (x *Shortfall) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_pool_proto_msgTypes[12]
+	mi := &file_state_v1_pool_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1248,7 +1310,7 @@ func (x *Shortfall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Shortfall.ProtoReflect.Descriptor instead.
 func (*Shortfall) Descriptor() ([]byte, []int) {
-	return file_state_v1_pool_proto_rawDescGZIP(), []int{12}
+	return file_state_v1_pool_proto_rawDescGZIP(), []int{13}
 }
 
 // Deprecated: Marked as deprecated in state/v1/pool.proto.
@@ -1290,7 +1352,7 @@ type Want struct {
 
 func (x *Want) Reset() {
 	*x = Want{}
-	mi := &file_state_v1_pool_proto_msgTypes[13]
+	mi := &file_state_v1_pool_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1302,7 +1364,7 @@ func (x *Want) String() string {
 func (*Want) ProtoMessage() {}
 
 func (x *Want) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_pool_proto_msgTypes[13]
+	mi := &file_state_v1_pool_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1315,7 +1377,7 @@ func (x *Want) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Want.ProtoReflect.Descriptor instead.
 func (*Want) Descriptor() ([]byte, []int) {
-	return file_state_v1_pool_proto_rawDescGZIP(), []int{13}
+	return file_state_v1_pool_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Want) GetCount() uint32 {
@@ -1383,7 +1445,7 @@ type Extraction struct {
 
 func (x *Extraction) Reset() {
 	*x = Extraction{}
-	mi := &file_state_v1_pool_proto_msgTypes[14]
+	mi := &file_state_v1_pool_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1395,7 +1457,7 @@ func (x *Extraction) String() string {
 func (*Extraction) ProtoMessage() {}
 
 func (x *Extraction) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_pool_proto_msgTypes[14]
+	mi := &file_state_v1_pool_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1408,7 +1470,7 @@ func (x *Extraction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extraction.ProtoReflect.Descriptor instead.
 func (*Extraction) Descriptor() ([]byte, []int) {
-	return file_state_v1_pool_proto_rawDescGZIP(), []int{14}
+	return file_state_v1_pool_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Extraction) GetId() string {
@@ -1470,7 +1532,7 @@ type ExtractedState struct {
 
 func (x *ExtractedState) Reset() {
 	*x = ExtractedState{}
-	mi := &file_state_v1_pool_proto_msgTypes[15]
+	mi := &file_state_v1_pool_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1482,7 +1544,7 @@ func (x *ExtractedState) String() string {
 func (*ExtractedState) ProtoMessage() {}
 
 func (x *ExtractedState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_pool_proto_msgTypes[15]
+	mi := &file_state_v1_pool_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1495,7 +1557,7 @@ func (x *ExtractedState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtractedState.ProtoReflect.Descriptor instead.
 func (*ExtractedState) Descriptor() ([]byte, []int) {
-	return file_state_v1_pool_proto_rawDescGZIP(), []int{15}
+	return file_state_v1_pool_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ExtractedState) GetProxy() *v1.Proxy {
@@ -1515,7 +1577,7 @@ type ExtractionKey struct {
 
 func (x *ExtractionKey) Reset() {
 	*x = ExtractionKey{}
-	mi := &file_state_v1_pool_proto_msgTypes[16]
+	mi := &file_state_v1_pool_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1527,7 +1589,7 @@ func (x *ExtractionKey) String() string {
 func (*ExtractionKey) ProtoMessage() {}
 
 func (x *ExtractionKey) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_pool_proto_msgTypes[16]
+	mi := &file_state_v1_pool_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1540,7 +1602,7 @@ func (x *ExtractionKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtractionKey.ProtoReflect.Descriptor instead.
 func (*ExtractionKey) Descriptor() ([]byte, []int) {
-	return file_state_v1_pool_proto_rawDescGZIP(), []int{16}
+	return file_state_v1_pool_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ExtractionKey) GetExtractionId() string {
@@ -1564,7 +1626,7 @@ type CredentialVersion struct {
 
 func (x *CredentialVersion) Reset() {
 	*x = CredentialVersion{}
-	mi := &file_state_v1_pool_proto_msgTypes[17]
+	mi := &file_state_v1_pool_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1576,7 +1638,7 @@ func (x *CredentialVersion) String() string {
 func (*CredentialVersion) ProtoMessage() {}
 
 func (x *CredentialVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_pool_proto_msgTypes[17]
+	mi := &file_state_v1_pool_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1589,7 +1651,7 @@ func (x *CredentialVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CredentialVersion.ProtoReflect.Descriptor instead.
 func (*CredentialVersion) Descriptor() ([]byte, []int) {
-	return file_state_v1_pool_proto_rawDescGZIP(), []int{17}
+	return file_state_v1_pool_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *CredentialVersion) GetSecretRef() string {
@@ -1689,7 +1751,11 @@ const file_state_v1_pool_proto_rawDesc = "" +
 	"\rprotocol_hint\x18\x1f \x01(\bR\fprotocolHint\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcb\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"i\n" +
+	"\x10ListConfirmation\x12\x1b\n" +
+	"\tlisted_ms\x18\x01 \x01(\x03R\blistedMs\x12!\n" +
+	"\fconfirmed_ms\x18\x02 \x01(\x03R\vconfirmedMs\x12\x15\n" +
+	"\x06ttl_ms\x18\x03 \x01(\x03R\x05ttlMs\"\xcb\x02\n" +
 	"\vWorkerState\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x1f\n" +
 	"\vinstance_id\x18\x02 \x01(\tR\n" +
@@ -1805,58 +1871,59 @@ func file_state_v1_pool_proto_rawDescGZIP() []byte {
 	return file_state_v1_pool_proto_rawDescData
 }
 
-var file_state_v1_pool_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_state_v1_pool_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_state_v1_pool_proto_goTypes = []any{
 	(*PoolConfig)(nil),        // 0: state.v1.PoolConfig
 	(*RoutingSwitch)(nil),     // 1: state.v1.RoutingSwitch
 	(*PoolEpoch)(nil),         // 2: state.v1.PoolEpoch
 	(*ProxyState)(nil),        // 3: state.v1.ProxyState
-	(*WorkerState)(nil),       // 4: state.v1.WorkerState
-	(*WorkerSnapshots)(nil),   // 5: state.v1.WorkerSnapshots
-	(*SnapshotReference)(nil), // 6: state.v1.SnapshotReference
-	(*WorkerRuntime)(nil),     // 7: state.v1.WorkerRuntime
-	(*RuntimeCounters)(nil),   // 8: state.v1.RuntimeCounters
-	(*WorkerOutcomes)(nil),    // 9: state.v1.WorkerOutcomes
-	(*WorkerDrains)(nil),      // 10: state.v1.WorkerDrains
-	(*DrainState)(nil),        // 11: state.v1.DrainState
-	(*Shortfall)(nil),         // 12: state.v1.Shortfall
-	(*Want)(nil),              // 13: state.v1.Want
-	(*Extraction)(nil),        // 14: state.v1.Extraction
-	(*ExtractedState)(nil),    // 15: state.v1.ExtractedState
-	(*ExtractionKey)(nil),     // 16: state.v1.ExtractionKey
-	(*CredentialVersion)(nil), // 17: state.v1.CredentialVersion
-	nil,                       // 18: state.v1.PoolConfig.UpstreamsEntry
-	nil,                       // 19: state.v1.PoolConfig.RoutingsEntry
-	nil,                       // 20: state.v1.ProxyState.LabelsEntry
-	nil,                       // 21: state.v1.Want.LabelsEntry
-	(*v1.UpstreamRef)(nil),    // 22: controlplane.v1.UpstreamRef
-	(*structpb.Struct)(nil),   // 23: google.protobuf.Struct
-	(v1.Proxy_Protocol)(0),    // 24: controlplane.v1.Proxy.Protocol
-	(v1.ProxyStatus_State)(0), // 25: controlplane.v1.ProxyStatus.State
-	(v1.DrainTicket_State)(0), // 26: controlplane.v1.DrainTicket.State
-	(*v1.RuntimeCounter)(nil), // 27: controlplane.v1.RuntimeCounter
-	(*v1.Proxy)(nil),          // 28: controlplane.v1.Proxy
+	(*ListConfirmation)(nil),  // 4: state.v1.ListConfirmation
+	(*WorkerState)(nil),       // 5: state.v1.WorkerState
+	(*WorkerSnapshots)(nil),   // 6: state.v1.WorkerSnapshots
+	(*SnapshotReference)(nil), // 7: state.v1.SnapshotReference
+	(*WorkerRuntime)(nil),     // 8: state.v1.WorkerRuntime
+	(*RuntimeCounters)(nil),   // 9: state.v1.RuntimeCounters
+	(*WorkerOutcomes)(nil),    // 10: state.v1.WorkerOutcomes
+	(*WorkerDrains)(nil),      // 11: state.v1.WorkerDrains
+	(*DrainState)(nil),        // 12: state.v1.DrainState
+	(*Shortfall)(nil),         // 13: state.v1.Shortfall
+	(*Want)(nil),              // 14: state.v1.Want
+	(*Extraction)(nil),        // 15: state.v1.Extraction
+	(*ExtractedState)(nil),    // 16: state.v1.ExtractedState
+	(*ExtractionKey)(nil),     // 17: state.v1.ExtractionKey
+	(*CredentialVersion)(nil), // 18: state.v1.CredentialVersion
+	nil,                       // 19: state.v1.PoolConfig.UpstreamsEntry
+	nil,                       // 20: state.v1.PoolConfig.RoutingsEntry
+	nil,                       // 21: state.v1.ProxyState.LabelsEntry
+	nil,                       // 22: state.v1.Want.LabelsEntry
+	(*v1.UpstreamRef)(nil),    // 23: controlplane.v1.UpstreamRef
+	(*structpb.Struct)(nil),   // 24: google.protobuf.Struct
+	(v1.Proxy_Protocol)(0),    // 25: controlplane.v1.Proxy.Protocol
+	(v1.ProxyStatus_State)(0), // 26: controlplane.v1.ProxyStatus.State
+	(v1.DrainTicket_State)(0), // 27: controlplane.v1.DrainTicket.State
+	(*v1.RuntimeCounter)(nil), // 28: controlplane.v1.RuntimeCounter
+	(*v1.Proxy)(nil),          // 29: controlplane.v1.Proxy
 }
 var file_state_v1_pool_proto_depIdxs = []int32{
-	18, // 0: state.v1.PoolConfig.upstreams:type_name -> state.v1.PoolConfig.UpstreamsEntry
-	19, // 1: state.v1.PoolConfig.routings:type_name -> state.v1.PoolConfig.RoutingsEntry
-	22, // 2: state.v1.RoutingSwitch.upstreams:type_name -> controlplane.v1.UpstreamRef
-	23, // 3: state.v1.RoutingSwitch.strategy_config:type_name -> google.protobuf.Struct
-	24, // 4: state.v1.ProxyState.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	25, // 5: state.v1.ProxyState.state:type_name -> controlplane.v1.ProxyStatus.State
-	26, // 6: state.v1.ProxyState.drained:type_name -> controlplane.v1.DrainTicket.State
-	20, // 7: state.v1.ProxyState.labels:type_name -> state.v1.ProxyState.LabelsEntry
-	24, // 8: state.v1.ProxyState.actual_protocol:type_name -> controlplane.v1.Proxy.Protocol
-	6,  // 9: state.v1.WorkerSnapshots.issued:type_name -> state.v1.SnapshotReference
-	6,  // 10: state.v1.WorkerSnapshots.accepted:type_name -> state.v1.SnapshotReference
-	27, // 11: state.v1.RuntimeCounters.counters:type_name -> controlplane.v1.RuntimeCounter
-	11, // 12: state.v1.WorkerDrains.tickets:type_name -> state.v1.DrainState
-	6,  // 13: state.v1.DrainState.barrier:type_name -> state.v1.SnapshotReference
-	13, // 14: state.v1.Shortfall.wants:type_name -> state.v1.Want
-	24, // 15: state.v1.Want.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	21, // 16: state.v1.Want.labels:type_name -> state.v1.Want.LabelsEntry
-	15, // 17: state.v1.Extraction.proxies:type_name -> state.v1.ExtractedState
-	28, // 18: state.v1.ExtractedState.proxy:type_name -> controlplane.v1.Proxy
+	19, // 0: state.v1.PoolConfig.upstreams:type_name -> state.v1.PoolConfig.UpstreamsEntry
+	20, // 1: state.v1.PoolConfig.routings:type_name -> state.v1.PoolConfig.RoutingsEntry
+	23, // 2: state.v1.RoutingSwitch.upstreams:type_name -> controlplane.v1.UpstreamRef
+	24, // 3: state.v1.RoutingSwitch.strategy_config:type_name -> google.protobuf.Struct
+	25, // 4: state.v1.ProxyState.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	26, // 5: state.v1.ProxyState.state:type_name -> controlplane.v1.ProxyStatus.State
+	27, // 6: state.v1.ProxyState.drained:type_name -> controlplane.v1.DrainTicket.State
+	21, // 7: state.v1.ProxyState.labels:type_name -> state.v1.ProxyState.LabelsEntry
+	25, // 8: state.v1.ProxyState.actual_protocol:type_name -> controlplane.v1.Proxy.Protocol
+	7,  // 9: state.v1.WorkerSnapshots.issued:type_name -> state.v1.SnapshotReference
+	7,  // 10: state.v1.WorkerSnapshots.accepted:type_name -> state.v1.SnapshotReference
+	28, // 11: state.v1.RuntimeCounters.counters:type_name -> controlplane.v1.RuntimeCounter
+	12, // 12: state.v1.WorkerDrains.tickets:type_name -> state.v1.DrainState
+	7,  // 13: state.v1.DrainState.barrier:type_name -> state.v1.SnapshotReference
+	14, // 14: state.v1.Shortfall.wants:type_name -> state.v1.Want
+	25, // 15: state.v1.Want.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	22, // 16: state.v1.Want.labels:type_name -> state.v1.Want.LabelsEntry
+	16, // 17: state.v1.Extraction.proxies:type_name -> state.v1.ExtractedState
+	29, // 18: state.v1.ExtractedState.proxy:type_name -> controlplane.v1.Proxy
 	1,  // 19: state.v1.PoolConfig.RoutingsEntry.value:type_name -> state.v1.RoutingSwitch
 	20, // [20:20] is the sub-list for method output_type
 	20, // [20:20] is the sub-list for method input_type
@@ -1876,7 +1943,7 @@ func file_state_v1_pool_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_pool_proto_rawDesc), len(file_state_v1_pool_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -19,6 +19,7 @@ type progress struct {
 
 	source, rate, counts []string // as last printed
 	ready, explained     bool
+	changed              bool // show has printed something
 }
 
 // update fails if the first read of the list does.
@@ -100,7 +101,7 @@ func checkHint(failure string, protocol controlplanev1.Proxy_Protocol) string {
 
 func (p *progress) show(last *[]string, lines ...string) {
 	if !slices.Equal(*last, lines) {
-		*last = lines
+		*last, p.changed = lines, true
 		for _, line := range lines {
 			p.console.print(withFlagHint(line))
 		}

@@ -25,8 +25,9 @@ import (
 )
 
 const (
-	pollInterval = 250 * time.Millisecond
-	stopTimeout  = 10 * time.Second // for open connections
+	pollInterval     = 250 * time.Millisecond
+	idlePollInterval = 2 * time.Second  // once the pool is ready and has nothing to report
+	stopTimeout      = 10 * time.Second // for open connections
 )
 
 // Output receives what a run reports. Calls are never concurrent.
@@ -64,6 +65,7 @@ type runner struct {
 	spawner  *spawn.Spawner
 	children []*spawn.Child
 	console  *console
+	interval time.Duration // between polls
 }
 
 // Run serves until ctx ends or a process exits. It leaves no process or file behind.
@@ -78,7 +80,7 @@ func (s *Setup) Run(ctx context.Context, out Output) error {
 		os.WriteFile(filepath.Join(dir, passwordFile), []byte(s.clientPassword), 0o600)); err != nil {
 		return err
 	}
-	r := &runner{Setup: s, dir: dir, spawner: spawn.New(spawn.Environ(os.Environ(), dir)), console: &console{out: out}}
+	r := &runner{Setup: s, dir: dir, spawner: spawn.New(spawn.Environ(os.Environ(), dir)), console: &console{out: out}, interval: pollInterval}
 	r.console.endpoints.Identity, r.console.endpoints.TLS = filepath.Join(dir, "admin"), s.tls
 	defer r.spawner.Close()
 	defer r.spawner.StopAll(stopTimeout)
@@ -113,7 +115,16 @@ func (r *runner) serve(ctx context.Context) error {
 		return err
 	}
 	p := progress{setup: r.Setup, pool: pool, console: r.console}
-	return r.poll(ctx, func() (bool, error) { return false, p.update(ctx) })
+	return r.poll(ctx, func() (bool, error) {
+		p.changed = false
+		err := p.update(ctx)
+		if p.ready && !p.changed {
+			r.interval = min(2*r.interval, idlePollInterval)
+		} else {
+			r.interval = pollInterval
+		}
+		return false, err
+	})
 }
 
 func (r *runner) startHost(ctx context.Context) error {
@@ -189,7 +200,7 @@ func (r *runner) poll(ctx context.Context, step func() (done bool, err error)) e
 		if done, err := step(); done || err != nil {
 			return err
 		}
-		if err := backoff.Sleep(ctx, pollInterval); err != nil {
+		if err := backoff.Sleep(ctx, r.interval); err != nil {
 			return err
 		}
 	}
