@@ -1,6 +1,8 @@
 package pool
 
 import (
+	"bytes"
+
 	"google.golang.org/protobuf/proto"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -13,6 +15,9 @@ func delta(base, next *controlplanev1.WorkerSnapshot) *controlplanev1.SnapshotDe
 	d := &controlplanev1.SnapshotDelta{
 		BaseVersion: base.Version, Version: next.Version, OwnershipEpoch: next.OwnershipEpoch, GeneratedAt: next.GeneratedAt, ValidUntil: next.ValidUntil,
 		Checksum: next.Checksum, ClusterId: next.ClusterId, OutageGrace: next.OutageGrace,
+	}
+	if bytes.Equal(base.Checksum, next.Checksum) { // a refresh
+		return d
 	}
 	if !equalRoutings(base.Routings, next.Routings) {
 		d.Routings, d.RoutingsChanged = next.Routings, true

@@ -23,7 +23,7 @@ func TestUnchangedListsAreRecognized(t *testing.T) {
 		"password":        {text: "u:one@h:1\nh:2\n", old: "one", next: "two"},
 		"template":        {template: "{port} {host} {password} {username}", text: "1 h one u\n", old: "one", next: "two"},
 		"notes":           {text: "192.0.2.1:80:US:elite\n192.0.2.2:80:DE:elite\n", old: "US", next: "FR"},
-		"label":           {text: `[{"host": "h", "port": 1, "label.country": "US", "expires": "2031-01-01T00:00:00Z"}]`, old: "US", next: "FR"},
+		"label":           {text: "h,1,US,2031-01-01T00:00:00Z\n", template: "{host},{port},{label.country},{expires}", old: "US", next: "FR"},
 		"expiry":          {text: `[{"host": "h", "port": 1, "expires": "2031-01-01T00:00:00Z"}]`, old: "2031", next: "2032"},
 		"expired":         {text: `["g:1", {"host": "h", "port": 1, "expires": "2030-01-01T00:30:00Z"}]`, old: "g:1", next: "g:2", laterDiffers: true},
 		"relative expiry": {text: `[{"host": "h", "port": 1, "ttl": 7200}]`, old: "7200", next: "7300", laterDiffers: true},

@@ -146,8 +146,8 @@ func (c idleCluster) expectExpiry(port uint32, want time.Time) {
 	c.t.Helper()
 	p := c.status(port).GetProxy()
 	want = want.Truncate(time.Millisecond)
-	if got := p.ExpiresAt.AsTime(); !got.Equal(want) || !p.UsableUntil.AsTime().Equal(want.Add(-10*time.Second)) {
-		c.t.Errorf("proxy %d is usable until %v and expires at %v, want it to expire at %v", port, p.UsableUntil.AsTime(), got, want)
+	if got := p.GetExpiresAt().AsTime(); !got.Equal(want) || !p.GetUsableUntil().AsTime().Equal(want.Add(-10*time.Second)) {
+		c.t.Errorf("proxy %d is usable until %v and expires at %v, want it to expire at %v", port, p.GetUsableUntil().AsTime(), got, want)
 	}
 }
 
