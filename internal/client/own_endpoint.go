@@ -33,6 +33,7 @@ type OwnEndpoint struct {
 	MTLS           bool
 	TCP            bool
 	ExposedAddress string
+	HasTests       bool
 }
 
 func (e *OwnEndpoint) check() error {

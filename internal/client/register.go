@@ -215,12 +215,16 @@ func (r *Registration) run(ctx context.Context) {
 	defer close(r.ended)
 	defer r.cancel()
 	retry := backoff.Backoff{Random: r.client.opts.Random, Max: maxRegisterBackoff}
+	ignoringTests := map[*host]bool{}
 	for avoid := hosts.None; ; {
 		h := r.client.next(avoid)
-		err := r.stream(ctx, h, func() {
-			retry.Applied()
-			r.client.note(h, nil)
-		})
+		err := TestsOf(r).checkSupport(ctx, h, ignoringTests)
+		if err == nil {
+			err = r.stream(ctx, h, func() {
+				retry.Applied()
+				r.client.note(h, nil)
+			})
+		}
 		select {
 		case <-r.leave:
 			if status.Code(err) == codes.Unavailable { // the host failed before it confirmed
@@ -237,7 +241,7 @@ func (r *Registration) run(ctx context.Context) {
 		r.setProblem(fmt.Errorf("register %s at host %s: %w", r.endpoint.ID, h.address, err))
 		changed, replaced := r.nudge, false
 		switch code := status.Code(err); {
-		case code == codes.InvalidArgument:
+		case code == codes.InvalidArgument, errors.Is(err, ErrTestsUnsupported):
 			close(r.refused) // another attempt would send the same
 			return
 		case code == codes.Aborted && protocol.ReasonOf(err) != protocol.LeaseExpired:
@@ -438,7 +442,7 @@ func (r *Registration) beat(sequence *uint64) *donav1.EndpointHeartbeat {
 		InstanceId: r.instance, Draining: r.draining || r.leaving || r.starting || failed, Failed: failed, Failure: failure,
 		ReleaseId: e.Release, AutoRollout: e.AutoRollout, Reconnected: r.leaseID != "", Rehearse: e.Rehearse, RehearseUrl: e.RehearseURL,
 		Explore: e.Explore, ExplorePages: e.ExplorePages, BakeSeconds: e.BakeSeconds, Inspect: e.Inspect, Errors: r.errorsToSend(*sequence),
-		Mtls: e.MTLS, Tcp: e.TCP, ExposedAddress: e.ExposedAddress, PlaintextCallers: plaintextCallers}
+		Mtls: e.MTLS, Tcp: e.TCP, ExposedAddress: e.ExposedAddress, PlaintextCallers: plaintextCallers, HasTests: e.HasTests}
 }
 
 // errorsRepeatEvery is how often a stream repeats unchanged error counts, because a host may have lost them.

@@ -60,6 +60,10 @@ type OwnEndpoint struct {
 	// ExposedAddress is where other machines can reach the application without mTLS, if anywhere.
 	// The status and the auditor's page report it.
 	ExposedAddress string
+
+	// HasTests makes a rollout of the variant wait until this endpoint has run the release's own tests,
+	// as dona run --test does. The SDK does not run them.
+	HasTests bool
 }
 
 // Registration keeps an endpoint registered until it is closed. It sends heartbeats at the

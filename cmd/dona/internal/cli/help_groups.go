@@ -54,7 +54,7 @@ var (
 
 // flagGroups divides long lists of flags.
 var flagGroups = map[string][]helpGroup{
-	"dona run":      {{"Application", "variant address check-listener done-file rehearse rehearse-url explore explore-pages bake inspect"}, sidecarFlags, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags},
+	"dona run":      {{"Application", "variant address check-listener done-file rehearse rehearse-url explore explore-pages bake inspect test"}, sidecarFlags, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags},
 	"dona register": {{"Application", "variant address"}, sidecarFlags, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags},
 	"dona proxy": {
 		{"Serving", "listen service sites sticky compress no-via cache-dir"},
@@ -74,14 +74,14 @@ var flagGroups = map[string][]helpGroup{
 		{"More machines", "advertise invite join"},
 	},
 	"dona compare": {
-		{"Pages", "file service path exclude pages ignore-robots inspect accept"},
+		{"Pages", "file service path exclude pages ignore-robots inspect test accept"},
 		{"Access", "site old-header new-header"},
 		{"Browser", "explore browser no-sandbox"},
 		{"Reports", "report markdown"},
 	},
 	"dona ship": {
 		{"Version", "image pull env-file apply-edits variant back rollout"},
-		{"Release", "file before skip-checks no-fallback"},
+		{"Release", "file before test skip-checks no-fallback"},
 		{"Waiting", "exit-on-approval max-wait"},
 	},
 	"dona apply": {

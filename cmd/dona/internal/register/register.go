@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/internal/client"
 	"github.com/dodona-project/dodona/internal/process/childproc"
 	"github.com/dodona-project/dodona/internal/process/polling"
 	"github.com/dodona-project/dodona/internal/protocol"
@@ -81,6 +82,10 @@ type Config struct {
 	// Ready is called once, when the application is healthy and either a host has accepted it
 	// or none has done so for readyWithoutHost. Optional.
 	Ready func()
+
+	// WhileRegistered runs from the first registration until the application stops, crashes or moves.
+	// Its context ends then, and the drain waits for it to return. Optional.
+	WhileRegistered func(context.Context, *dona.Registration)
 
 	// Relocate is polled for a new address of the application. Optional.
 	Relocate func(context.Context) (_ dona.OwnEndpoint, _ Health, moved bool)
@@ -218,6 +223,9 @@ func (s *supervisor) monitor(ctx context.Context) (crashed bool, err error) {
 				continue
 			}
 			if id := s.registration.LeaseID(); id != lease {
+				if registration := s.registration; lease == "" && s.WhileRegistered != nil {
+					checks.Go(func() { s.WhileRegistered(ctx, registration) })
+				}
 				lease, s.served = id, true
 				s.Log.Info("endpoint registered", "service", s.Endpoint.Service, "variant", s.Endpoint.Variant, "endpoint", s.Endpoint.ID)
 			}
@@ -256,7 +264,7 @@ func permanent(err error) bool {
 	case codes.Unauthenticated:
 		return protocol.ReasonOf(err) != protocol.StaleCertificate
 	}
-	return false
+	return errors.Is(err, client.ErrTestsUnsupported)
 }
 
 // setHealth registers on first use, so a crash during startup is also reported.

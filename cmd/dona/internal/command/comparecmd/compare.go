@@ -53,6 +53,8 @@ type options struct {
 	ignoreRobots             bool
 	oldHeaders, newHeaders   []string
 	report, markdown         string
+	test                     string
+	acceptedTests            []string
 }
 
 // Command returns dona compare.
@@ -67,15 +69,21 @@ proxy or setup. Changed text does not fail the command.
 
 It reads each version's sitemap, and uses Chromium or Chrome if one is installed. Links can change
 data, so it follows them only with --explore links or browser, or between two directories. It
-sends only reads, apart from the login that a service file's explore_login describes. The password
+sends only reads, apart from --test and the login of a service file's explore_login. The password
 for that is in DONA_LOGIN_SECRET. For basic authentication, write https://USER:PASSWORD@HOST.
 
 Exit codes: 0 no difference, 5 the versions differ, 11 nothing was compared, 1 no result.`,
 		Example: `  dona compare localhost:3000 localhost:3001
+  dona compare localhost:3000 localhost:3001 --test 'BASE_URL={url} pytest --junitxml={report}'
   dona compare old/dist new/dist --markdown summary.md
   dona compare https://example.com https://preview.example.com -f web.yaml --report report.html`,
 		Args: cliapp.Args("OLD_URL", "NEW_URL"),
-		RunE: func(cmd *cobra.Command, args []string) error { return o.run(cmd.Context(), a, args[0], args[1]) },
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := o.checkTest(cmd.Flags().Changed("test")); err != nil {
+				return err
+			}
+			return o.run(cmd.Context(), a, args[0], args[1])
+		},
 	}
 	f := cmd.Flags()
 	f.StringVarP(&o.file, "file", "f", "", "service `FILE` whose rollout section has paths, exclusions, accepted differences or a login")
@@ -83,6 +91,7 @@ Exit codes: 0 no difference, 5 the versions differ, 11 nothing was compared, 1 n
 	f.StringArrayVar(&o.paths, "path", nil, "another page to compare; repeatable")
 	f.StringSliceVar(&o.exclude, "exclude", nil, "paths that are never requested, including those below them")
 	f.StringArrayVar(&o.accepted, "accept", nil, "an intended difference, such as not-found:/old; repeatable")
+	f.StringVar(&o.test, "test", "", "shell `COMMAND` that tests {url} and writes JUnit XML to {report}; it runs against both versions, and may change their data")
 	f.StringVar(&o.site, "site", "", "public `URL` that both versions are configured for; sets Host and X-Forwarded-Proto")
 	f.StringVar(&o.explore, "explore", "", "browser or links, which follow links, or sitemap or none (default: the file's value, or the sitemap in a browser; browser for two directories)")
 	f.StringVar(&o.program, "browser", "", "`PROGRAM` of Chromium or Chrome (default: the one that is installed)")
@@ -139,7 +148,12 @@ func (o *options) run(ctx context.Context, a *cliapp.App, oldURL, newURL string)
 	if err != nil {
 		return err
 	}
+	tests, err := o.runTests(ctx, a, v)
+	if err != nil {
+		return err
+	}
 	r := resultOf(v, method, found)
+	r.addTests(tests)
 	if err := r.print(a); err != nil {
 		return err
 	}

@@ -34,6 +34,7 @@ func nonZero(counts ...count) []count {
 // counts returns all findings, the worst first.
 func (r *result) counts() []count {
 	failures := nonZero(
+		count{len(r.Tests.regressions()), "regressed test", bad},
 		count{len(r.differencesOf(report.Broken)), "broken page", bad},
 		count{len(r.differencesOf(report.Removed)), "lost page", bad},
 	)

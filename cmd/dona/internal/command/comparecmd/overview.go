@@ -21,6 +21,7 @@ type overview struct {
 	entries       []*entry
 	lists         []listing
 	accept        []string // options
+	acceptAdvice  string
 	coverage      string
 	skipped       []report.Gap
 	working       []string // the pages without a finding
@@ -31,7 +32,8 @@ type overview struct {
 type category int
 
 const (
-	brokenPage category = iota
+	brokenTest category = iota
+	brokenPage
 	lostPage
 	errorMessage
 	deadLink
@@ -41,11 +43,11 @@ const (
 )
 
 func (c category) label() string {
-	return [...]string{"broken", "lost", "error", "dead link", "note", "changed", "changed"}[c]
+	return [...]string{"test", "broken", "lost", "error", "dead link", "note", "changed", "changed"}[c]
 }
 
 func (c category) tone() tone {
-	return [...]tone{bad, bad, warn, warn, warn, info, info}[c]
+	return [...]tone{bad, bad, bad, warn, warn, warn, info, info}[c]
 }
 
 // An entry has all findings about one page, a change that several pages share, or the notes about the site.
@@ -76,6 +78,7 @@ const wholeSite = "The whole site"
 func (r *result) overview() *overview {
 	o := &overview{
 		before: r.Old, after: r.New, counts: r.counts(), accept: r.acceptOptions(), skipped: r.Coverage.Skipped, firstPage: r.found.FirstPage,
+		acceptAdvice: r.acceptAdvice(),
 	}
 	b := entryBuilder{byTitle: map[string]*entry{}, shownNotes: map[string]bool{}}
 	b.addProblems(r)
@@ -83,14 +86,14 @@ func (r *result) overview() *overview {
 		o.counts = append(o.counts, count{notes, "note", warn})
 	}
 	b.addChanges(r.Changed)
-	o.lists = slices.DeleteFunc([]listing{
+	o.lists = slices.DeleteFunc(append([]listing{
 		{"file", "Changed files", r.fileLines()},
 		{"removed", "Removed pages", r.removals()},
 		{"added", "Added pages", b.withoutEntry(r.Added, "is new")},
 		{"fixed", "Fixed pages", b.withoutEntry(r.Fixed, "fails on the old version")},
 		{"accepted", "Pages with an accepted difference", b.withoutEntry(r.found.Accepted, "has an accepted difference")},
-	}, func(l listing) bool { return len(l.items) == 0 })
-	o.entries = b.entries
+	}, r.Tests.listings()...), func(l listing) bool { return len(l.items) == 0 })
+	o.entries = append(b.entries, r.Tests.entries()...)
 	slices.SortStableFunc(o.entries, func(a, b *entry) int { return cmp.Compare(a.category, b.category) })
 
 	mentioned := slices.Concat(r.Added, r.Fixed, r.found.Accepted)
@@ -102,6 +105,7 @@ func (r *result) overview() *overview {
 	if len(o.working) > 0 {
 		o.coverage += " " + o.countWorking() + "."
 	}
+	o.coverage += r.Tests.sentence()
 	o.setHeadline(r)
 	return o
 }
@@ -119,6 +123,8 @@ func (o *overview) setHeadline(r *result) {
 		o.headline, o.tone = "Failed, with "+enumerate(o.counts), bad
 	case r.Outcome != same:
 		o.headline, o.tone, o.cause = strings.TrimSuffix(r.summary(), "."), warn, r.Detail
+	case len(o.counts) == 0 && r.Tests != nil:
+		o.headline, o.tone = "Passed, with nothing to report on "+r.Coverage.String()+" and "+report.Plural(r.Tests.Passed, "test"), good
 	case len(o.counts) == 0:
 		o.headline, o.tone = "Passed, with nothing to report on "+r.Coverage.String(), good
 	case len(r.minorProblems()) > 0:

@@ -15,7 +15,13 @@ const (
 	plainLines = 4
 )
 
-const acceptAdvice = "If a difference is intended, add its option, or list it under rollout.accept in the service file:"
+// acceptAdvice does not offer the service file for a test, which it cannot accept.
+func (r *result) acceptAdvice() string {
+	if len(r.Tests.regressions()) > 0 {
+		return "If a difference is intended, add its option:"
+	}
+	return "If a difference is intended, add its option, or list it under rollout.accept in the service file:"
+}
 
 // plainText is the output in a pipe or a file. Scripts match these lines, so add to them, but keep
 // their words and their order.
@@ -54,7 +60,8 @@ func (r *result) plainText() (lines []string) {
 	for _, d := range r.Differences {
 		add("DIFFERS", d.Reason)
 	}
-	lines = append(lines, "", r.totals())
+	r.Tests.addPlain(add)
+	lines = append(lines, "", r.totals()+r.Tests.sentence())
 	for _, gap := range r.Coverage.Skipped {
 		lines = append(lines, "  Skipped "+gap.String())
 	}
@@ -64,7 +71,7 @@ func (r *result) plainText() (lines []string) {
 	}
 	lines = append(lines, verdict)
 	if len(r.Accept) > 0 {
-		lines = append(lines, acceptAdvice)
+		lines = append(lines, r.acceptAdvice())
 	}
 	for _, option := range r.acceptOptions() {
 		lines = append(lines, "  "+render.Clean(option))
@@ -154,13 +161,16 @@ func (r *result) totals() string {
 func (r *result) summary() string {
 	switch r.Outcome {
 	case differs:
-		return fmt.Sprintf("Found %s, compared %s.", report.Plural(len(r.Differences), "difference"), r.method())
+		return fmt.Sprintf("Found %s, compared %s.", report.Plural(len(r.Differences)+len(r.Tests.regressions()), "difference"), r.method())
 	case nothingCompared:
 		return "Nothing was compared."
 	case inconclusive:
 		return "The comparison has no result."
 	}
 	text := fmt.Sprintf("No difference on %s, compared %s.", report.Plural(int(r.found.Reply.Value), "page"), r.method()) + r.partlyCompared()
+	if r.Tests != nil && r.found.Reply.Value == 0 {
+		text = fmt.Sprintf("No difference in %s; no page was compared.", report.Plural(r.Tests.Passed, "test"))
+	}
 	if len(r.found.Accepted) > 0 {
 		text += fmt.Sprintf(" Accepted differences on %s were ignored.", report.Plural(len(r.found.Accepted), "page"))
 	}

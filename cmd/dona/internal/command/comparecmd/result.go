@@ -33,6 +33,7 @@ type result struct {
 	NotCompared []string            `json:"not_compared"`
 	Causes      []string            `json:"untested"`
 	Notes       []string            `json:"notes"`
+	Tests       *testResult         `json:"tests,omitempty"`
 	report.Site
 
 	found *report.Result

@@ -48,7 +48,7 @@ func terminalText(o *overview, style render.Style, width int) []string {
 		s.paragraph("  ", "Skipped "+gap.String(), s.Dim)
 	}
 	if len(o.accept) > 0 {
-		s.paragraph("", acceptAdvice, unstyled)
+		s.paragraph("", o.acceptAdvice, unstyled)
 	}
 	for _, option := range o.accept {
 		s.lines = append(s.lines, "  "+render.Clean(option))

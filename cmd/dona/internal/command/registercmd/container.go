@@ -77,6 +77,7 @@ func (o *options) chooseCommand(c *ownedContainer, own []string) ([]string, erro
 	}
 	o.OwnPort = 0
 	o.AwaitHTTP = true
+	o.tests.runner.Container = c.engine.NewTests(c.spec, o.Endpoint.Service, o.Endpoint.Variant)
 	o.Terminate = func(ctx context.Context) error { return c.engine.Stop(ctx, c.name, o.StopTimeout) }
 	return c.spec.Serve(c.name, address.String()), nil
 }

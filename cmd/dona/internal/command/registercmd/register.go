@@ -93,6 +93,7 @@ type options struct {
 	register.Config
 	enroll              workload.TokenFlags
 	sidecar             sidecarFlags
+	tests               ownTests // only dona run
 	labels              []string
 	release, stopSignal string
 	doneFile            string   // only dona run
@@ -304,6 +305,7 @@ func (o *options) supervise(ctx context.Context, w *workload.Workload, exitCode 
 		}
 		defer closePorts()
 	}
+	o.tests.attach(&c)
 	var exit *register.ExitError
 	switch err := register.Run(ctx, c); {
 	case err == nil:

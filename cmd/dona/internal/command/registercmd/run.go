@@ -17,6 +17,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/site/envflags"
 	"github.com/dodona-project/dodona/cmd/dona/internal/site/sharedenv"
 	"github.com/dodona-project/dodona/cmd/internal/sdnotify"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // crashTimeout is as long as dona rollout watch waits for a host.
@@ -49,6 +50,7 @@ With --call, the command reaches another service through a local port.
 $DONA_RUN_FLAGS has the flags that apply unless the command line sets them.`,
 		Example: `  dona run web --variant v2 --health / --rehearse -- python3 -m http.server -b 127.0.0.1 {port} &
   dona rollout watch web --variant v2
+  dona run web --variant v3 --test 'BASE_URL={url} pytest --junitxml={report}' -- ./server
   dona run pay --variant v1 --mtls --call ledger --call tcp:db -- node pay.js`,
 		Args: serviceAndCommand,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -61,7 +63,7 @@ $DONA_RUN_FLAGS has the flags that apply unless the command line sets them.`,
 			if o.Endpoint.TCP && o.Endpoint.Rehearse {
 				return cliapp.Usagef("--rehearse cannot be combined with --tcp, because a TCP service has no rollouts")
 			}
-			if err := cmp.Or(o.checkRehearsal(), o.sidecar.parse(true)); err != nil {
+			if err := cmp.Or(o.checkRehearsal(), o.sidecar.parse(true), o.tests.parse(a, cmd.Flags(), args[0], &o.Endpoint)); err != nil {
 				return err
 			}
 			o.useTCPDefaults(cmd.Flags())
@@ -111,6 +113,7 @@ $DONA_RUN_FLAGS has the flags that apply unless the command line sets them.`,
 	o.addSidecarFlags(cmd.Flags(), "with --mtls, the HOST:PORT on which the command listens (default: a free port on 127.0.0.1)")
 	cmd.Flags().BoolVar(&checkListener, "check-listener", true, "if dona chose the port, register it only if the command's own processes listen on it")
 	o.addRehearsalFlags(cmd.Flags())
+	o.tests.addFlag(cmd.Flags())
 	cliapp.OptionalBool(cmd.Flags(), &o.Endpoint.Inspect, "inspect", "count the uncaught errors in the command's output, and set inspect for the service, so that Dodona also compares the JSON fields of responses")
 	cmd.Flags().StringVar(&o.doneFile, "done-file", "", "file to create if the variant is retired or rolled back, so that a service manager can disable it")
 	return cmd
@@ -158,7 +161,11 @@ func (o *options) run(ctx context.Context, a *cliapp.App) error {
 	}
 	if !o.Endpoint.TCP { // only an operator stops a database
 		defer background(ctx, func(ctx context.Context) {
-			followVariant(ctx, a, w, o.Endpoint, progress(w.Log, o.Endpoint.Rehearse, done))
+			logProgress := progress(w.Log, o.Endpoint.Rehearse, done)
+			followVariant(ctx, a, w, o.Endpoint, func(v *donav1.VariantStatus) bool {
+				o.tests.observe(w.Log, v)
+				return logProgress(v)
+			})
 		})()
 	}
 

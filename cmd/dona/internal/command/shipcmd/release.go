@@ -234,6 +234,9 @@ func (r *release) install(ctx context.Context) error {
 	if err := draft.Persist(ctx); err != nil {
 		return failure("prepare the persistent paths", err)
 	}
+	if err := r.chooseTests(draft); err != nil {
+		return failure("set the --test command", err)
+	}
 	draft.AppliesEdits = r.applyEdits
 	name, standing, err := draft.ChooseName(ctx, r.variant, r.history)
 	if err != nil {

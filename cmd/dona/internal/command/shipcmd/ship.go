@@ -18,6 +18,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/site/envflags"
 	"github.com/dodona-project/dodona/cmd/dona/internal/site/ship"
+	"github.com/dodona-project/dodona/cmd/dona/internal/testrun"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -41,6 +42,7 @@ type options struct {
 	rolloutID              string
 	envFile, serviceFile   string
 	before, skipChecks     string
+	test                   string
 	pull, noFallback       bool
 	exitOnApproval         bool
 	applyEdits             bool
@@ -66,6 +68,7 @@ Exit codes: 0 it serves through the proxy, 1 it failed or was rolled back, 7 sup
 		Example: `  dona ship web --image registry.example.com/web:latest
   tar -cC build . | ssh root@example.com dona ship web -
   dona ship web ./build --before 'python3 manage.py migrate'
+  dona ship web ./build --test 'BASE_URL={url} pytest --junitxml={report}'
   dona ship web --env-file new.env
   dona ship web --back`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -103,6 +106,7 @@ Exit codes: 0 it serves through the proxy, 1 it failed or was rolled back, 7 sup
 	f.StringVar(&o.variant, "variant", "", "`NAME` of the version (default: derived from its content and settings)")
 	f.StringVarP(&o.serviceFile, "file", "f", "", "service `FILE` to apply before the version starts: a path in the shipped files or on this machine, or - for stdin")
 	f.StringVar(&o.before, "before", "", "shell `COMMAND` to run once before the version starts, such as a migration; the old versions get no request after the promotion")
+	f.StringVar(&o.test, "test", "", "shell `COMMAND` that tests {url} and writes JUnit XML to {report}; it runs against both versions, with live data, before the first visitor")
 	f.StringVar(&o.skipChecks, "skip-checks", "", "promote the version as soon as it is healthy, send the old versions no further request, and record this `REASON`")
 	f.BoolVar(&o.noFallback, "no-fallback", false, "after the promotion, send the old versions no request, and stop them")
 	f.StringVar(&o.back, "back", "", "roll back to the version `NAME`, or without a name to the previous one, and start it if it has stopped")
@@ -142,6 +146,9 @@ func (o *options) checkValues(flags *pflag.FlagSet) (err error) {
 	if strings.HasPrefix(o.skipChecks, "-") {
 		return cliapp.Usagef("--skip-checks requires a reason, got %s", limits.Quote(o.skipChecks))
 	}
+	if err := testrun.CheckCommand(o.test); err != nil && o.test != "" {
+		return cliapp.Usagef("--test %v", err)
+	}
 	if o.maxWait < 0 {
 		return cliapp.Usagef("--max-wait must not be negative, got %s", o.maxWait)
 	}
@@ -150,7 +157,7 @@ func (o *options) checkValues(flags *pflag.FlagSet) (err error) {
 
 func (o *options) checkCombination(flags *pflag.FlagSet) error {
 	remote := firstSet(flags, remoteFlags...)
-	forward := firstSet(flags, "image", "env-file", "apply-edits", "variant", "file", "before", "skip-checks", "no-fallback")
+	forward := firstSet(flags, "image", "env-file", "apply-edits", "variant", "file", "before", "test", "skip-checks", "no-fallback")
 	switch {
 	case remote != "":
 		return cliapp.Usagef("%s does not apply to dona ship; run it on the server, as in: ssh root@SERVER dona ship", remote)
@@ -158,6 +165,8 @@ func (o *options) checkCombination(flags *pflag.FlagSet) error {
 		return cliapp.Usagef("--back cannot be combined with a directory or an archive")
 	case o.back != "" && forward != "":
 		return cliapp.Usagef("--back cannot be combined with %s", forward)
+	case o.test != "" && o.skipChecks != "":
+		return cliapp.Usagef("--test cannot be combined with --skip-checks")
 	case o.back == "" && o.rolloutID != "":
 		return cliapp.Usagef("--rollout requires --back")
 	case o.source != "" && o.image != "":

@@ -17,6 +17,9 @@ import (
 const (
 	Run   = "DONA_RUN_FLAGS"
 	Proxy = "DONA_PROXY_FLAGS"
+
+	// Test is the default of dona run --test. dona ship writes it into a version's own settings.
+	Test = "DONA_RUN_TEST"
 )
 
 // Apply sets the flags in text that the command line has not set.

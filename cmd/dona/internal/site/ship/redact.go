@@ -3,7 +3,6 @@ package ship
 import (
 	"cmp"
 	"maps"
-	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -18,13 +17,8 @@ const (
 	minPassword = 4
 )
 
-var (
-	// password matches in a URL, in its query, and in a connection string.
-	password = regexp.MustCompile(`(?i)://[^:/@\s]*:([^/\s]+|[^@\s]+)@|\b(?:password|pwd)=([^&;\s]+)`)
-
-	// ignoredLine is systemd's message, which can quote a line that the file no longer has.
-	ignoredLine = regexp.MustCompile(`(?s)(Ignoring invalid environment assignment )'.*?('(: /\S+)|\z)`)
-)
+// ignoredLine is systemd's message, which can quote a line that the file no longer has.
+var ignoredLine = regexp.MustCompile(`(?s)(Ignoring invalid environment assignment )'.*?('(: /\S+)|\z)`)
 
 // A redactor replaces the values of a version's settings with their names. The application's output
 // goes to the log of a CI job, which more people can read than the server's journal.
@@ -65,12 +59,7 @@ func secretsOf(variable string, texts []string) (secrets []string) {
 		if len(line) >= minSecret && !container.IsOwnVariable(variable) {
 			secrets = append(secrets, line)
 		}
-		for _, match := range password.FindAllStringSubmatch(line, -1) {
-			written := strings.Join(match[1:], "") // only one group has matched
-			first, _, _ := strings.Cut(written, "@")
-			decoded, _ := url.PathUnescape(written) // empty if it is not encoded
-			secrets = append(secrets, written, first, decoded)
-		}
+		secrets = append(secrets, envflags.Passwords(line)...)
 	}
 	return slices.DeleteFunc(secrets, func(secret string) bool { return len(secret) < minPassword })
 }

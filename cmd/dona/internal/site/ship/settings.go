@@ -134,6 +134,8 @@ func (s *Site) installedSpec(ctx context.Context, image *container.Image, name s
 func (s *Site) ChangedVariables(from, to string) ([]string, error) {
 	before, beforeErr := readValues(s.SharedFile(), s.OwnFile(from))
 	after, afterErr := readValues(s.SharedFile(), s.OwnFile(to))
+	delete(before, envflags.Test) // it is not passed on like a variable
+	delete(after, envflags.Test)
 	names := slices.Concat(differing(before, after), differing(after, before))
 	slices.Sort(names)
 	return slices.Compact(names), errors.Join(beforeErr, afterErr)
@@ -144,6 +146,7 @@ func (s *Site) ChangedVariables(from, to string) ([]string, error) {
 func (s *Site) LostVariables(other, name string) ([]string, error) {
 	before, beforeErr := readValues(s.OwnFile(other))
 	after, afterErr := readValues(s.SharedFile(), s.OwnFile(name))
+	delete(before, envflags.Test)
 	return differing(before, after), errors.Join(beforeErr, afterErr)
 }
 

@@ -1,0 +1,217 @@
+package comparecmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/testrun"
+	"github.com/dodona-project/dodona/internal/evidence/classify"
+	"github.com/dodona-project/dodona/internal/evidence/releasetests"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// maxAcceptedSingly is the number of tests from which the advice accepts their suites instead.
+const maxAcceptedSingly = 10
+
+// testResult is the result of --test. Names are "SUITE > NAME".
+type testResult struct {
+	Outcome     string   `json:"result"`
+	Detail      string   `json:"detail"`
+	Passed      int      `json:"passed"`
+	Regressions []string `json:"regressions"`
+	Accepted    []string `json:"accepted"`
+	Failing     []string `json:"failing"`
+	Flaky       []string `json:"flaky"`
+	Message     string   `json:"message"`
+	MessageTest string   `json:"message_test"`
+
+	accept    []string
+	elsewhere []string
+}
+
+func isTestEntry(entry string) bool { return classify.IsOwnOf(releasetests.CheckName, entry) }
+
+func testEntry(name string) string { return classify.Own(releasetests.CheckName, name) }
+
+// checkTest also moves the accepted tests out of the rehearsal's list.
+func (o *options) checkTest(isSet bool) error {
+	o.acceptedTests = slices.DeleteFunc(slices.Clone(o.accepted), func(entry string) bool { return !isTestEntry(entry) })
+	o.accepted = slices.DeleteFunc(o.accepted, isTestEntry)
+	if !isSet && len(o.acceptedTests) > 0 {
+		return cliapp.Usagef("--accept %s requires --test", testEntry("NAME"))
+	}
+	if err := testrun.CheckCommand(o.test); isSet && err != nil {
+		return cliapp.Usagef("--test %v", err)
+	}
+	return nil
+}
+
+// runTests returns nil without --test.
+func (o *options) runTests(ctx context.Context, a *cliapp.App, v *versions) (*testResult, error) {
+	if o.test == "" {
+		return nil, nil
+	}
+	runner := &testrun.Runner{
+		Command: o.test, Env: os.Environ(), Secrets: append(v.before.credentials(), v.after.credentials()...),
+		Reports: testrun.NewArchive("compare", a.Getenv), Log: slog.New(slog.NewTextHandler(a.Stderr, nil)),
+		Started: func(version, dir string) {
+			a.NoteWhileBusy("running the tests on the " + version + " version; their report and output are in " + dir)
+		},
+	}
+	before := testrun.Target{Name: oldVersion, Address: oldVersion, Transport: v, Site: v.first, Origin: v.before.url}
+	after := testrun.Target{Name: newVersion, Address: newVersion, Transport: v, Site: cmp.Or(v.newSite, v.first), Origin: v.after.url}
+	var outcome testrun.Outcome
+	err := a.Busy("testing", func() (err error) {
+		outcome, err = runner.Compare(ctx, before, after)
+		return cmp.Or(ctx.Err(), err)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return testResultOf(outcome, o.acceptedTests), nil
+}
+
+func testResultOf(outcome testrun.Outcome, accepted []string) *testResult {
+	e := releasetests.Evaluate(outcome.Results, "the old version", "the new version")
+	t := &testResult{
+		Outcome: same, Detail: e.Detail, Passed: e.Passed, Accepted: []string{},
+		Failing: releasetests.Names(e.Failing), Flaky: releasetests.Names(e.Flaky),
+		Message: outcome.Results.GetMessage(), MessageTest: outcome.Results.GetMessageTest(), elsewhere: outcome.Elsewhere,
+	}
+	var regressions []*donav1.TestCase
+	for _, test := range e.Regressions {
+		if name := releasetests.Name(test); classify.Covers(accepted, testEntry(name)) {
+			t.Accepted = append(t.Accepted, name)
+		} else {
+			regressions = append(regressions, test)
+		}
+	}
+	t.Regressions = releasetests.Names(regressions)
+	if slices.Contains(t.Accepted, t.MessageTest) {
+		t.Message, t.MessageTest = "", ""
+	}
+	if len(t.Accepted) > 0 {
+		t.Detail += fmt.Sprintf("; %d accepted", len(t.Accepted))
+	}
+	switch {
+	case e.Verdict == donav1.Verdict_VERDICT_MISSING:
+		t.Outcome = inconclusive
+	case len(regressions) > 0:
+		t.Outcome, t.accept = differs, acceptEntries(regressions)
+	}
+	return t
+}
+
+func acceptEntries(tests []*donav1.TestCase) (entries []string) {
+	for _, test := range tests {
+		name := releasetests.Name(test)
+		if len(tests) > maxAcceptedSingly {
+			name = cmp.Or(test.Suite, name)
+		}
+		if entry := testEntry(name); !slices.Contains(entries, entry) {
+			entries = append(entries, entry)
+		}
+	}
+	return entries
+}
+
+// addTests combines both verdicts. A difference outweighs a missing result, and tests can pass an API
+// that has no page to compare.
+func (r *result) addTests(t *testResult) {
+	if t == nil {
+		return
+	}
+	r.Tests, r.Accept = t, append(r.Accept, t.accept...)
+	switch {
+	case r.Outcome == differs:
+	case t.Outcome != same, r.Outcome == nothingCompared:
+		r.Outcome, r.Detail = t.Outcome, t.Detail
+	}
+	for _, host := range t.elsewhere {
+		r.Notes = append(r.Notes, fmt.Sprintf("the tests were redirected to %.100s, where they test neither version; if that is this site, name it with --site", host))
+	}
+}
+
+// The methods below accept a nil result.
+
+// sentence has a leading space.
+func (t *testResult) sentence() string {
+	if t == nil {
+		return ""
+	}
+	return " Tests: " + t.Detail + "."
+}
+
+func (t *testResult) regressions() []string {
+	if t == nil {
+		return nil
+	}
+	return t.Regressions
+}
+
+// messageLines returns the lines of the message that are not blank.
+func (t *testResult) messageLines() (lines []string) {
+	for line := range strings.Lines(t.Message) {
+		if line = strings.TrimSpace(line); line != "" {
+			lines = append(lines, line)
+		}
+	}
+	return lines
+}
+
+// addPlain adds the lines of the plain text.
+func (t *testResult) addPlain(add func(label string, texts ...string)) {
+	if t == nil {
+		return
+	}
+	for _, l := range t.listings() {
+		add(l.label, shorten(l.items, plainPages)...)
+	}
+	for _, e := range t.entries() {
+		if e.category == brokenTest {
+			add("REGRESSED", e.title)
+		} else {
+			add("note", "the tests have no result: "+t.Detail)
+		}
+		add("", e.sentences()...)
+	}
+}
+
+func (t *testResult) listings() []listing {
+	if t == nil {
+		return nil
+	}
+	return []listing{
+		{"accepted", "Tests with an accepted regression", t.Accepted},
+		{"failing", "Tests that fail on both versions", t.Failing},
+		{"flaky", "Flaky tests", t.Flaky},
+	}
+}
+
+// entries has one entry for each regression, or one that explains a missing result.
+func (t *testResult) entries() (entries []*entry) {
+	if t == nil {
+		return nil
+	}
+	var message []fact
+	for _, line := range t.messageLines() {
+		message = append(message, fact{neutral, line})
+	}
+	if t.Outcome == inconclusive {
+		return []*entry{{category: remark, title: "The tests have no result", facts: message}}
+	}
+	for _, name := range t.Regressions {
+		e := &entry{category: brokenTest, title: name}
+		if name == t.MessageTest {
+			e.facts = message
+		}
+		entries = append(entries, e)
+	}
+	return entries
+}

@@ -1,0 +1,52 @@
+package testrun
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"golang.org/x/text/encoding/charmap"
+	"golang.org/x/text/encoding/unicode"
+)
+
+func describeCases(t *testing.T, report string) string {
+	t.Helper()
+	cases, err := appendCases(nil, []byte(report))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var lines []string
+	for _, c := range cases {
+		lines = append(lines, fmt.Sprintf("%s|%s|%s|%s", c.Suite, c.Name, strings.TrimPrefix(c.Outcome.String(), "OUTCOME_"), c.Message))
+	}
+	return strings.Join(lines, "\n")
+}
+
+func TestEncodings(t *testing.T) {
+	const body = `<testsuite name="Größe"><testcase name="é"><error message="red"/></testcase></testsuite>`
+	declared := func(name string) string { return `<?xml version="1.0" encoding="` + name + "\"?>\r\n" + body }
+	utf16, _ := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(declared("UTF-8"))
+	latin1, _ := charmap.ISO8859_1.NewEncoder().String(declared("ISO-8859-1"))
+	for name, report := range map[string]string{
+		"mark": "\ufeff" + declared("utf-8"), "PowerShell": utf16, "Latin-1": latin1, "wrongly declared": declared("utf-16"),
+		"colors":    strings.Replace(body, `"red"`, "\"\x1b[31mr\x00e&#x8;d&#27;[0m\"", 1),
+		"namespace": strings.Replace(body, "<testsuite ", `<testsuite xmlns="urn:x" `, 1),
+	} {
+		if got, want := describeCases(t, report), "Größe|é|FAILED|red"; got != want {
+			t.Errorf("%s: got %q, want %q", name, got, want)
+		}
+	}
+}
+
+func TestOutcomesAndSuites(t *testing.T) {
+	for _, c := range [][2]string{
+		{`<testsuite name="pytest"><testcase classname="m" name="t"/><testcase classname="m" name="t"><failure>no</failure></testcase></testsuite>`, "m|t|FAILED|no"},
+		{`<testsuite name="a.B"><testcase classname="a.B" name="t"><flakyFailure message="once"/></testcase></testsuite>`, "a.B|t|PASSED|"},
+		{`<testsuite name="API"><testcase classname="Cart" name="t" status="notrun"/></testsuite>`, "API > Cart|t|SKIPPED|"},
+		{`<testsuites name="all"><testcase classname="test" name="t"><skipped/></testcase></testsuites>`, "|t|SKIPPED|"},
+	} {
+		if got := describeCases(t, c[0]); got != c[1] {
+			t.Errorf("%s: got %q, want %q", c[0], got, c[1])
+		}
+	}
+}

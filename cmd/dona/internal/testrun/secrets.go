@@ -1,0 +1,216 @@
+package testrun
+
+import (
+	"cmp"
+	"encoding/base64"
+	"encoding/json"
+	"maps"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/charmbracelet/x/ansi"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/container"
+	"github.com/dodona-project/dodona/cmd/dona/internal/site/envflags"
+)
+
+const (
+	hidden = "[hidden]"
+
+	// The lengths from which a text is masked. Shorter ones, such as "true", would match too much.
+	minValue  = 8
+	minSecret = 4
+	// fragment is the length from which a part of a secret is masked. pytest and others shorten values.
+	fragment = 10
+
+	// maxObserved limits the bytes of credentials that are remembered from requests and responses.
+	maxObserved = 1 << 20
+	// maxMessage is how much of a message is masked. Less than that is sent.
+	maxMessage = 8 << 10
+)
+
+const secretWords = `secret|token|passw|passphrase|credential|private|api[_-]?key|session|cookie|authoriz`
+
+var (
+	secretName = regexp.MustCompile(`(?i)` + secretWords + `|(?:^|[_-])(?:key|pass|pw|pin|auth|dsn|salt)(?:$|[_-])|[_-]pwd$`)
+	// ordinaryName matches the variables of a shell or a service manager, which appear in every stack trace.
+	ordinaryName = regexp.MustCompile(`^(?:_|PATH|HOME|(?:OLD)?PWD|SHELL|USER|LOGNAME|LANG|LC_\w+|(?:COLOR)?TERM|TZ|TMPDIR|(?:XDG|DBUS|SSH)_\w+|\w+_DIRECTORY)$`)
+	oneWord      = regexp.MustCompile(`^\pL{1,15}$`)
+	notASecret   = regexp.MustCompile(`(?i)^(?:true|false|none|null|\d{1,5})$`)
+
+	// assignment finds the secrets of a command, such as TOKEN=abc or --password abc.
+	assignment = regexp.MustCompile(`(?i)(?:(?:` + secretWords + `)[\w-]*=|--[\w-]*(?:` + secretWords + `)[\w-]* +)["']?([^\s"'$\{-][^\s"']*)`)
+	// headerLine is a header or a field with credentials, as a client, a log or a dictionary prints it.
+	headerLine = regexp.MustCompile(`(?i)((?:authorization|cookie|api[_-]?key|token|password|secret)s?\\?["']?\s*(?:[:=]|=>)\s*)\S.*`)
+	token      = regexp.MustCompile(`(?i:\b(?:bearer|basic) +[\w.~+/=-]{8,})|\beyJ[\w-]{8,}\.[\w.-]+`)
+)
+
+// A secret is a text to mask.
+type secret struct {
+	label      string
+	inNames    bool // a word that is masked in names makes them hard to read, and may differ between runs
+	inFragment bool // its parts are masked too
+}
+
+// secrets are the values that must not leave this machine. They are safe for concurrent use.
+type secrets struct {
+	mu       sync.Mutex
+	known    map[string]secret
+	observed int // bytes
+}
+
+func newSecrets(env []string, command string, others []string) *secrets {
+	s := &secrets{known: map[string]secret{}}
+	for _, entry := range env {
+		name, value, _ := strings.Cut(entry, "=")
+		for line := range strings.Lines(value) {
+			s.addVariable(name, strings.TrimSpace(line))
+		}
+	}
+	for _, match := range assignment.FindAllStringSubmatch(command, -1) {
+		s.add(match[1], secret{hidden, !oneWord.MatchString(match[1]), true})
+	}
+	for _, text := range append(envflags.Passwords(command), others...) {
+		s.add(text, secret{hidden, !oneWord.MatchString(text), true})
+	}
+	return s
+}
+
+// addVariable masks every long value, because a secret can have any name.
+func (s *secrets) addVariable(name, value string) {
+	label := "[" + name + "]"
+	switch {
+	case ordinaryName.MatchString(name):
+	case secretName.MatchString(name):
+		s.add(value, secret{label, !isShortWord(value), true})
+	case len(value) >= minValue && !container.IsOwnVariable(name):
+		isOpaque := !strings.ContainsAny(value, "/ ")
+		s.add(value, secret{label, !oneWord.MatchString(value), isOpaque})
+	}
+	for _, password := range envflags.Passwords(value) {
+		s.add(password, secret{label, !isShortWord(password), true})
+	}
+}
+
+// isShortWord reports whether a value is likely a part of names, as with SESSION_DRIVER=file.
+func isShortWord(value string) bool { return len(value) < minValue && oneWord.MatchString(value) }
+
+// add also covers the forms in which a request carries a text.
+func (s *secrets) add(text string, kind secret) {
+	if len(text) < minSecret || notASecret.MatchString(text) {
+		return
+	}
+	quoted, _ := json.Marshal(text) // cannot fail for a string
+	for _, form := range []string{text, url.QueryEscape(text), string(quoted[1 : len(quoted)-1]), base64.RawStdEncoding.EncodeToString([]byte(text))} {
+		known := s.known[form]
+		s.known[form] = secret{cmp.Or(known.label, kind.label), known.inNames || kind.inNames, known.inFragment || kind.inFragment}
+	}
+}
+
+// observe remembers the credentials in the header of a request or a response, such as a login's token.
+func (s *secrets) observe(header http.Header) {
+	var found []string
+	for name, values := range header {
+		for _, value := range values {
+			found = append(found, credentials(name, value)...)
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, text := range found {
+		_, isKnown := s.known[text]
+		if !isKnown && len(text) >= minValue && s.observed < maxObserved {
+			s.observed += len(text)
+			s.add(text, secret{hidden, !oneWord.MatchString(text), true})
+		}
+	}
+}
+
+func credentials(name, value string) (found []string) {
+	switch name {
+	case "Set-Cookie":
+		value, _, _ = strings.Cut(value, ";")
+		fallthrough
+	case "Cookie":
+		for pair := range strings.SplitSeq(value, ";") {
+			_, text, _ := strings.Cut(pair, "=")
+			found = append(found, strings.Trim(text, `" `))
+		}
+		return found
+	}
+	if !secretName.MatchString(name) || strings.HasPrefix(name, "Access-Control-") {
+		return nil
+	}
+	_, password, _ := (&http.Request{Header: http.Header{"Authorization": {value}}}).BasicAuth()
+	return []string{value[strings.LastIndexByte(value, ' ')+1:], password}
+}
+
+// A masker replaces the secrets that were known when it was made.
+type masker struct {
+	names, messages *strings.Replacer
+	fragments       map[string]bool
+}
+
+func (s *secrets) masker() *masker {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	m := &masker{fragments: map[string]bool{}}
+	var names, messages []string
+	longestFirst := func(a, b string) int { return cmp.Or(cmp.Compare(len(b), len(a)), cmp.Compare(a, b)) }
+	for _, text := range slices.SortedFunc(maps.Keys(s.known), longestFirst) {
+		kind := s.known[text]
+		messages = append(messages, text, kind.label)
+		if kind.inNames {
+			names = append(names, text, kind.label)
+		}
+		for i := 0; kind.inFragment && i+fragment <= len(text); i++ {
+			m.fragments[text[i:i+fragment]] = true
+		}
+	}
+	m.names, m.messages = strings.NewReplacer(names...), strings.NewReplacer(messages...)
+	return m
+}
+
+func (m *masker) name(text string) string {
+	return maskTokens(m.names.Replace(text))
+}
+
+func (m *masker) message(text string) string {
+	if len(text) > maxMessage { // without the word that is cut
+		text = text[:max(0, strings.LastIndexAny(text[:maxMessage], " \n\"'"))]
+	}
+	text = m.maskFragments(m.messages.Replace(ansi.Strip(text)))
+	return headerLine.ReplaceAllString(maskTokens(text), "${1}"+hidden)
+}
+
+// maskTokens masks JSON web tokens and the values of Authorization, but not "basic authentication".
+func maskTokens(text string) string {
+	return token.ReplaceAllStringFunc(text, func(match string) string {
+		start := strings.LastIndexByte(match, ' ') + 1
+		if oneWord.MatchString(match[start:]) {
+			return match
+		}
+		return match[:start] + hidden
+	})
+}
+
+func (m *masker) maskFragments(text string) string {
+	var out strings.Builder
+	maskedUntil := -1
+	for i := range len(text) {
+		if i+fragment <= len(text) && m.fragments[text[i:i+fragment]] {
+			if i > maskedUntil {
+				out.WriteString(hidden)
+			}
+			maskedUntil = i + fragment
+		}
+		if i >= maskedUntil {
+			out.WriteByte(text[i])
+		}
+	}
+	return out.String()
+}
