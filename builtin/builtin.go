@@ -12,6 +12,7 @@ import (
 	"github.com/dodona-project/dodona/builtin/analysis/httpjson"
 	"github.com/dodona-project/dodona/builtin/analysis/prometheus"
 	"github.com/dodona-project/dodona/builtin/analysis/sequential"
+	"github.com/dodona-project/dodona/builtin/analysis/tests"
 	"github.com/dodona-project/dodona/builtin/analysis/webhook"
 	"github.com/dodona-project/dodona/builtin/internal/command"
 	"github.com/dodona-project/dodona/builtin/probe"
@@ -23,6 +24,7 @@ import (
 	"github.com/dodona-project/dodona/builtin/strategy/roundrobin"
 	"github.com/dodona-project/dodona/builtin/strategy/samezone"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/evidence/releasetests"
 	"github.com/dodona-project/dodona/internal/process/buildinfo"
 	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/rehearse"
@@ -63,6 +65,8 @@ func All() []*plugin.Plugin {
 			plugin.Summary("compares the canary's statuses, response lengths and latency with stable's")),
 		plugin.AnalysisOf(rehearse.Provider, version, rehearsalAnalysis{}, plugin.OwnVerdict(),
 			plugin.Summary("requests the same pages from the canary and stable, and compares the responses")),
+		plugin.Analysis(releasetests.Provider, version, tests.Evaluate, plugin.OwnVerdict(),
+			plugin.Summary("compares the results of the release's own tests on the canary and stable")),
 		plugin.AnalysisOf(webhook.Name, version, webhook.Analysis{}, plugin.Replay(), plugin.OwnVerdict(),
 			plugin.Summary("measurement or verdict from your own HTTP endpoint")),
 		plugin.AnalysisOf(httpjson.Name, version, httpjson.Analysis{}, plugin.Replay(), plugin.OwnVerdict(), plugin.Preflight(),

@@ -56,7 +56,7 @@ func TestPluginRefusals(t *testing.T) {
 		{"an unknown provider", "analysis[0].provider", query(&donav1.AnalysisQuery{Provider: long})},
 		{"a query's unknown key", "analysis[0].config", query(&donav1.AnalysisQuery{PrometheusUrl: url, Query: "up", Config: field("nope", structpb.NewBoolValue(true))})},
 		{"a query's NaN", "analysis[0].config", query(&donav1.AnalysisQuery{PrometheusUrl: url, Query: "up", Config: field("min_denominator", structpb.NewNumberValue(math.NaN()))})},
-		{"a query without a bound", "analysis[0].no_max_value", query(&donav1.AnalysisQuery{PrometheusUrl: url, Query: "up", NoMaxValue: true})},
+		{"a query without a bound", "analysis[0].max_value", query(&donav1.AnalysisQuery{PrometheusUrl: url, Query: "up", NoMaxValue: true})},
 	} {
 		s := status.Convert(tc.call())
 		if s.Code() != codes.InvalidArgument || !strings.HasPrefix(s.Message(), tc.field) {

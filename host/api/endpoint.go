@@ -47,6 +47,11 @@ func (s *ControlPlane) RegisterEndpoint(stream donav1.ControlPlane_RegisterEndpo
 	if err := authz.FromContext(stream.Context()).CheckName(identity.Service, "service", first.Service); err != nil {
 		return err
 	}
+	if first.HasTests {
+		if err := s.Rollouts.ExpectTests(stream.Context(), first.Service, first.Variant); err != nil {
+			return err
+		}
+	}
 	lease, err := s.Sessions.Register(stream.Context(), session.Registration{
 		Scope: first.Service, ID: first.EndpointId, Report: load(first), Payload: first, Identity: authz.FromContext(stream.Context()).SPIFFEID(),
 	})

@@ -262,6 +262,19 @@ func TestOtherObjects(t *testing.T) {
 			s, err := donav1.NewVariantsClient(conn).WatchVariant(ctx(t), &donav1.WatchVariantRequest{Service: name, Variant: "v1"})
 			return recv(s, &donav1.VariantStatus{}, err)
 		}, codes.OK},
+		donav1.ReleaseTests_ClaimTests_FullMethodName: {e.as(mtls(ca.Source("/svc/web"))), "web", [2]string{"shop", "nope"}, func(conn *grpc.ClientConn, name string) error {
+			_, err := donav1.NewReleaseTestsClient(conn).ClaimTests(ctx(t), testLease(name))
+			return err
+		}, codes.OK},
+		donav1.ReleaseTests_RenewTests_FullMethodName: {e.as(mtls(ca.Source("/svc/web"))), "web", [2]string{"shop", "nope"}, func(conn *grpc.ClientConn, name string) error {
+			_, err := donav1.NewReleaseTestsClient(conn).RenewTests(ctx(t), testLease(name))
+			return err
+		}, codes.Aborted},
+		donav1.ReleaseTests_ReportTests_FullMethodName: {e.as(mtls(ca.Source("/svc/web"))), "web", [2]string{"shop", "nope"}, func(conn *grpc.ClientConn, name string) error {
+			results := &donav1.TestResults{Runs: []*donav1.TestRun{{}}}
+			_, err := donav1.NewReleaseTestsClient(conn).ReportTests(ctx(t), &donav1.ReportTestsRequest{Lease: testLease(name), Results: results})
+			return err
+		}, codes.Aborted},
 		donav1.EndpointSync_SyncEndpoints_FullMethodName: {e.as(mtls(ca.Source("/controller/k1"))), "k1", [2]string{"k2", "nope"}, func(conn *grpc.ClientConn, name string) error {
 			_, err := donav1.NewEndpointSyncClient(conn).SyncEndpoints(ctx(t), &donav1.SyncEndpointsRequest{Source: name})
 			return err
@@ -835,4 +848,8 @@ func TestOneWayIn(t *testing.T) {
 			t.Errorf("%s was taken", fmt.Sprint(o.Dev, o.Plaintext, o.Identity != nil))
 		}
 	}
+}
+
+func testLease(service string) *donav1.TestLease {
+	return &donav1.TestLease{Service: service, EndpointId: "e1", LeaseId: strings.Repeat("a", 16)}
 }

@@ -182,6 +182,10 @@ var Policy = map[string]Rule{
 
 	donav1.Variants_WatchVariant_FullMethodName: {Roles: []Role{Workload, Admin, Viewer, Deployer}, Object: "service", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
 
+	donav1.ReleaseTests_ClaimTests_FullMethodName:  {Roles: workloads, Object: "service", MaxBytes: smallMessage, Rate: 2000, Burst: 4000},
+	donav1.ReleaseTests_RenewTests_FullMethodName:  {Roles: workloads, Object: "service", MaxBytes: smallMessage, Rate: 100, Burst: 400, Class: Control},
+	donav1.ReleaseTests_ReportTests_FullMethodName: {Roles: workloads, Object: "lease.service", MaxBytes: listMessage, Rate: 10, Burst: 40, Class: Control},
+
 	donav1.EndpointSync_SyncEndpoints_FullMethodName:       {Roles: []Role{Controller, Admin}, Object: "source", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000, Class: Vital},
 	donav1.EndpointSync_SyncVariants_FullMethodName:        {Roles: []Role{Controller, Admin}, Object: "source", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000, Class: Control},
 	donav1.EndpointSync_ListSyncedEndpoints_FullMethodName: {Roles: []Role{Controller, Admin}, Object: "source", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000, Class: Control},

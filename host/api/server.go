@@ -132,6 +132,7 @@ func NewEdge(o Options) (*Edge, error) {
 	donav1.RegisterEvaluationsServer(both, newEvaluationsServer(o.ControlPlane))
 	donav1.RegisterEndpointSyncServer(both, &syncServer{c: o.ControlPlane})
 	donav1.RegisterVariantsServer(both, &variantsServer{c: o.ControlPlane})
+	donav1.RegisterReleaseTestsServer(server, &releaseTestsServer{c: o.ControlPlane, host: o.HostAdmin})
 	donav1.RegisterPreviewsServer(both, &previewsServer{c: o.ControlPlane})
 	donav1.RegisterRegionsServer(both, &regionsServer{c: o.ControlPlane})
 	donav1.RegisterResidencyReportsServer(both, &reportsServer{c: o.ControlPlane})

@@ -45,6 +45,7 @@ var kinds = func() map[string][]string {
 		"variant.trial":      "variant percent reason",
 		"variant.sync":       "stable canary image settings rejected",
 		"difference.accept":  "id variant differences reason",
+		"tests.start":        "id variant attempt endpoint_id stable_endpoint_id",
 		"preview.create":     "id variant",
 		"quarantine.lift":    "variant reason",
 		"policy.set":         "changed allowed_regions rule_id strategy probe hold_new_variants audit_per_batch last_resort reporters upstream_timeout_ms cross_boundary",

@@ -113,6 +113,7 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 		Tcp:            beat.Tcp,
 		ExposedAddress: beat.ExposedAddress,
 		LacksMtls:      lacksMTLS,
+		HasTests:       beat.HasTests,
 	}
 	same := version != 0 && !damaged && old.Endpoint.Address == beat.Address && old.Endpoint.Variant == beat.Variant &&
 		old.Endpoint.Region == beat.Region && old.Endpoint.Zone == beat.Zone && maps.Equal(old.Labels, beat.Labels)

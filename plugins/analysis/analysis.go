@@ -36,6 +36,8 @@ const (
 	replySlack = 500 * time.Millisecond
 )
 
+const cannotAccept = "this breach cannot be accepted, because its differences must be at most 1,000 printable lines of at most 256 bytes, without a secret"
+
 // evaluateOptions are those of every call, made once.
 var evaluateOptions = []grpc.CallOption{grpc.StaticMethod(), grpc.MaxCallRecvMsgSize(maxReply)}
 
@@ -88,7 +90,7 @@ type Measurement struct {
 	Invalid      bool // the backend rejected the query or its credentials
 	PrivateState bool // State contains a secret and must not be stored
 
-	Differences        []string // that a BREACH names; at most 16, of at most 256 bytes each
+	Differences        []string // that a BREACH names; at most 1,000, of at most 256 bytes each
 	DroppedDifferences bool     // it named more, which were beyond those limits or had a secret
 
 	// Which plugin measured.
@@ -122,7 +124,7 @@ func (f *Facade) Evaluate(ctx context.Context, plugin string, req *pluginv1.Eval
 		Canary: req.GetCanary(), Stable: req.GetStable(), State: req.GetState(), Preflight: req.GetPreflight(),
 		CanaryAddresses: req.GetCanaryAddresses(), StableAddresses: req.GetStableAddresses(), StepDuration: req.GetStepDuration(),
 		Comparison: req.GetComparison(), ReplayUntil: req.GetReplayUntil(), DryRun: req.GetDryRun(),
-		Rehearsal: req.GetRehearsal(), Site: req.GetSite(), AfterPromotion: req.GetAfterPromotion(),
+		Rehearsal: req.GetRehearsal(), Site: req.GetSite(), AfterPromotion: req.GetAfterPromotion(), Tests: req.GetTests(),
 	}
 	var reply *pluginv1.EvaluateReply
 	do := func(ctx context.Context, conn grpc.ClientConnInterface) error {
@@ -154,8 +156,11 @@ func (f *Facade) Evaluate(ctx context.Context, plugin string, req *pluginv1.Eval
 	if m.Verdict == breach {
 		m.Differences = differencesOf(reply, who.Redact)
 		m.DroppedDifferences = len(m.Differences) < len(reply.Differences)
+		if m.DroppedDifferences {
+			m.Detail = line.Of(m.Detail, MaxDetail-len("; "+cannotAccept)) + "; " + cannotAccept
+		}
 		if f.host != nil && m.DroppedDifferences {
-			f.host.Repaired(id, "differences must be at most 16 printable lines of at most 256 bytes, without a secret; this breach cannot be accepted")
+			f.host.Repaired(id, cannotAccept)
 		}
 	}
 	m.Plugin, m.Version, m.Digest = who.Name, who.Version, who.Digest

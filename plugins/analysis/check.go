@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/text/line"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -146,11 +147,10 @@ func join(why, detail string) string {
 
 // differencesOf drops the names that are beyond the limits, or that contain a secret.
 func differencesOf(r *pluginv1.EvaluateReply, redact func(string) string) (names []string) {
-	const maxNames, maxNameLen = 16, 256
 	for _, name := range r.GetDifferences() {
 		isLine := strings.TrimSpace(name) != "" && line.Is(name)
-		valid := isLine && len(name) <= maxNameLen && redact(name) == name
-		if valid && len(names) < maxNames {
+		valid := isLine && len(name) <= classify.MaxOwnName && redact(name) == name
+		if valid && len(names) < classify.MaxOwn {
 			names = append(names, name)
 		}
 	}

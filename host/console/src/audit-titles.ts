@@ -75,6 +75,7 @@ const titles = new Map(
     "svid.issue": "Identity issued",
     "svid.reinstate": "Identity reinstated",
     "svid.revoke": "Identity revoked",
+    "tests.start": "Release tests started",
     "token.create": "Bootstrap token created",
     "token.revoke": "Bootstrap token revoked",
     "total.change": "Copy of a change of the rules",

@@ -24,7 +24,7 @@ func PromotedRunKey(service string, query int) string {
 // checks, or nil. The audit log has only the results that were current at a transition.
 func NewestEvidence(tx store.ReadTx, service, hash string) ([]byte, error) {
 	var keys []string
-	for i := range limits.AnalysisQueries {
+	for i := range limits.AnalysisQueries + 1 { // and the canary's own tests
 		keys = append(keys, RunKey(service, i), PromotedRunKey(service, i))
 	}
 	if _, err := tx.GetMany(keys...); err != nil { // one round trip

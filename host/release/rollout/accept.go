@@ -20,12 +20,15 @@ import (
 )
 
 func checkAccept(req *donav1.ControlRolloutRequest) error {
-	if n := len(req.GetDifferences()); n > comparegate.MaxAccepted {
-		return refusal.Field("differences", "must have at most %d entries, got %d", comparegate.MaxAccepted, n)
+	if limit := exceededLimit(req.GetDifferences()); limit > 0 {
+		return refusal.Field("differences", "must have at most %d entries, got %d", limit, len(req.Differences))
 	}
 	for i, text := range req.GetDifferences() {
 		if err := cmp.Or(comparison.CheckAcceptable(text), limits.Text(text, limits.ReasonLen)); err != nil && text != comparison.Migration {
 			return refusal.Field(fmt.Sprintf("differences[%d]", i), "%v; got %s", err, limits.Quote(text))
+		}
+		if n := len(classify.Unescaped(text)); n > classify.MaxOwnName {
+			return refusal.Field(fmt.Sprintf("differences[%d]", i), "must have a name of at most %d bytes, got %d", classify.MaxOwnName, n)
 		}
 	}
 	return refusal.Check("variant", limits.OptionalName(req.GetVariant()))
@@ -45,7 +48,11 @@ func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRollou
 	if variant != r.GetSpec().GetCanaryVariant() {
 		r = nil
 	}
-	added, found, phase := req.GetDifferences(), differencesOf(r), phaseOf(r.GetState())
+	var added []string
+	for _, difference := range req.GetDifferences() {
+		added = append(added, classify.Canonical(difference))
+	}
+	found, phase := differencesOf(r), phaseOf(r.GetState())
 	compares := comparegate.Selected(r.GetSpec()) || r.GetSpec().GetRehearse()
 	onlyOwn := len(added) > 0 && len(classify.WithoutOwn(added)) == 0
 	affectsCounts := !onlyOwn && !slices.Equal(added, []string{comparison.Migration})
@@ -65,8 +72,8 @@ func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRollou
 	if phase == RolledBack { // a promotion has moved them to the record, which the next attempt replaces
 		all = records.Union(all, classify.OnlyOwn(r.GetAccepted()))
 	}
-	if len(all) > comparegate.MaxAccepted {
-		return precondition("differences", "would exceed the limit of %d for one variant: accept a prefix, or a symptom for all routes instead", comparegate.MaxAccepted)
+	if limit := exceededLimit(all); limit > 0 {
+		return precondition("differences", "would exceed the limit of %d for one variant: accept a prefix, a suite, or a symptom for all routes instead", limit)
 	}
 	if err := records.SaveAccepted(tx, service, variant, all); err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/units"
 	"github.com/dodona-project/dodona/host/release/verdict"
+	"github.com/dodona-project/dodona/internal/evidence/releasetests"
 	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -86,7 +87,7 @@ func (q Query) bound() string {
 		return "at least " + number(q.Min)
 	case q.HasMax:
 		return "at most " + number(q.Max)
-	case q.Name == comparegate.CheckName, q.Name == rehearse.CheckName:
+	case q.Name == comparegate.CheckName, q.Name == rehearse.CheckName, q.Provider == releasetests.Provider:
 		return "no worse than stable"
 	default:
 		return "set by the provider"

@@ -10,6 +10,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/units"
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/evidence/releasetests"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -182,6 +183,9 @@ func (c *Controller) nextInStep(tx store.ReadTx, key evalKey, q Query, run *stat
 	if s.settled(q, resultOf(run, tx.Now())) || !c.mayClaim(run, s.timeUp, tx.Now()) {
 		return nil, result, nil
 	}
+	if tests, err := c.Tests().Progress(tx, &r); err != nil || q.awaitsTests(tests) {
+		return nil, result, err
+	}
 	state := run.Result.GetState()
 	if kept := r.GetAnalysisState(); run.Result == nil && key.query < len(kept) {
 		state = kept[key.query] // from a host that does not share results
@@ -236,7 +240,10 @@ func (c *Controller) publish(ctx context.Context, key evalKey, q Query, result R
 			run.Failures = 0
 		}
 		wait = result.Took.RetryAfter
-		if run.RunningUnixMs = 0; q.once() && run.Failures > 0 {
+		run.RunningUnixMs = 0
+		if q.Provider == releasetests.Provider { // a backoff would delay the verdict on the next report
+			wait = stopTime
+		} else if q.once() && run.Failures > 0 {
 			wait = max(wait, min(maxTestBackoff, stopTime<<min(run.Failures-1, 5)))
 		} else if run.Failures > promptRetries {
 			wait = max(wait, min(maxBackoff, max(minRetry, q.interval)<<min(run.Failures-promptRetries, 5)))

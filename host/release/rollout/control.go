@@ -47,7 +47,7 @@ func (c *Controller) Control(ctx context.Context, actor string, req *donav1.Cont
 		case req.GetAction() == donav1.ControlRolloutRequest_ACTION_ROLLBACK_TO:
 			after, event, err = c.rollBackTo(tx, actor, req)
 		case req.GetAction() == donav1.ControlRolloutRequest_ACTION_ACCEPT_DIFFERENCE:
-			err = c.accept(tx, actor, req)
+			err = c.acceptIfEffective(tx, actor, req)
 		default:
 			err = c.allowAgain(tx, actor, service, req.GetVariant(), liftReason(req.GetReason()))
 		}

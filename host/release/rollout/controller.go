@@ -21,6 +21,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/callcounts"
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/release/summary"
+	"github.com/dodona-project/dodona/host/release/testrun"
 	"github.com/dodona-project/dodona/host/release/variants"
 	"github.com/dodona-project/dodona/host/release/verdict"
 	"github.com/dodona-project/dodona/host/store"
@@ -286,6 +287,13 @@ func (c *Controller) tryTick(ctx context.Context, service string, only scope, du
 		if s == nil || !s.state.Phase.Live() {
 			return tx.IndexDelete(liveIndex, service) // the index is a hint; this one is out of date
 		}
+		if s.gainedTests {
+			if durability != store.Hard {
+				return records.ErrNeedsDurable
+			}
+			after = s.record
+			return c.saveWithTests(tx, s.record)
+		}
 		d := Step(s.state, s.evidence, s.now)
 		switch withdraws := d.Event == Rollback || d.Event == WasAborted || d.Next.deferred != 0; {
 		case only == onlyRollbacks && d.Event != Rollback, replication.IsOptional(ctx) && !withdraws:
@@ -328,6 +336,8 @@ type scene struct {
 	evidence Evidence
 	counts   *statev1.StepCounts
 	now      time.Time // the store's, in the milliseconds that records keep
+
+	gainedTests bool // the stored record lacks the check of the canary's tests
 }
 
 // scene reads the rollout of a service and what Step needs to know; nil when
@@ -336,6 +346,9 @@ func (c *Controller) scene(tx store.ReadTx, service string) (*scene, error) {
 	s := &scene{record: &statev1.Rollout{}, now: units.FromMS(units.ToMS(tx.Now()))}
 	version, err := store.Load(tx, records.Key(service), s.record)
 	if err != nil || version == 0 {
+		return nil, err
+	}
+	if s.gainedTests, err = c.noteTests(tx, s.record); err != nil {
 		return nil, err
 	}
 	if s.state, err = stateOf(s.record); err != nil {
@@ -352,6 +365,9 @@ func (c *Controller) scene(tx store.ReadTx, service string) (*scene, error) {
 		if s.evidence.Results, err = loadResults(tx, service, s.record); err != nil {
 			return nil, err
 		}
+	}
+	if s.evidence.tests, err = c.Tests().Progress(tx, s.record); err != nil {
+		return nil, err
 	}
 	if s.evidence.fleet, err = c.variants.LoadFleet(tx, service, s.record, s.state.Plan.rules()); err != nil {
 		return nil, err
@@ -421,6 +437,11 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 			return nil, err
 		}
 		next.Accepted = accepted
+	}
+	if !d.Next.Phase.Live() {
+		if next.Tests, err = testrun.Summary(tx, next); err != nil {
+			return nil, err
+		}
 	}
 	if err := c.recordDifferences(tx, next, d); err != nil {
 		return nil, err

@@ -6,6 +6,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/release/callcounts"
 	"github.com/dodona-project/dodona/host/release/records"
+	"github.com/dodona-project/dodona/host/release/testrun"
 	"github.com/dodona-project/dodona/host/release/variants"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/limits"
@@ -23,6 +24,7 @@ func (c *Controller) Forget(tx store.Tx, service string) error {
 		return refusal.New(refusal.Precondition, "service %s has rollout %s in progress; abort it first", service, r.GetId())
 	}
 	keys := append(callcounts.Keys(service), records.Key(service), records.AcceptedKey(service), variants.StandbyClockKey(service))
+	keys = append(keys, testrun.Keys(service)...)
 	if r.GetId() != "" {
 		keys = append(keys, callcounts.ComparisonKey(service, r.GetId()), callcounts.PromotedKey(service, r.GetId()), stepsKey(service, r.GetId()))
 	}

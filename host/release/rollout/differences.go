@@ -10,7 +10,6 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
-	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -74,7 +73,7 @@ func (c *Controller) recordDifferences(tx store.ReadTx, r *statev1.Rollout, d De
 		return classify.Covers(routes, name) || slices.ContainsFunc(routes, func(route string) bool { return strings.HasPrefix(route, name+":") })
 	})
 	r.AllDifferences = records.Union(unlocated, routes)
-	if len(r.AllDifferences) > comparegate.MaxAccepted {
+	if exceededLimit(r.AllDifferences) > 0 {
 		r.AllDifferences = decisive
 	}
 	return err

@@ -16,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/callstats"
 	"github.com/dodona-project/dodona/host/release/pages"
 	"github.com/dodona-project/dodona/host/release/records"
+	"github.com/dodona-project/dodona/host/release/testrun"
 	"github.com/dodona-project/dodona/host/release/verdict"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
@@ -216,6 +217,11 @@ func (c *Controller) request(tx store.ReadTx, key evalKey, r *statev1.Rollout, s
 	if q.GetProvider() != verdict.SequentialProvider && !comparegate.IsCheck(q) {
 		if err := c.addTargets(tx, req, r.GetSpec()); err != nil {
 			return nil, err
+		}
+		if !rehearse.IsCheck(q) {
+			if req.Tests, err = testrun.Results(tx, r); err != nil {
+				return nil, err
+			}
 		}
 	}
 	// Open streams count as served requests, unless they would hide failures.

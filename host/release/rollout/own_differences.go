@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/evidence/releasetests"
 	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -25,7 +26,7 @@ import (
 // latencies. The built-in checks have no own differences, because they do not name every failure.
 func qualify(q *donav1.AnalysisQuery, name string) string {
 	builtInCheck := q.GetProvider() == comparegate.Provider || q.GetProvider() == rehearse.Provider
-	if builtInCheck || isBuiltInOnRoute(name) {
+	if builtInCheck || isBuiltInOnRoute(name) && !releasetests.IsCheck(q) {
 		return name
 	}
 	return classify.Own(q.GetName(), name)
@@ -56,7 +57,11 @@ func (c *Controller) applyAccepted(ctx context.Context, req *pluginv1.EvaluateRe
 	}
 	m.Differences = classify.Uncovered(accepted, named)
 	if len(m.Differences) == 0 {
-		m.Verdict, m.Detail = Pass, text.Line(fmt.Sprintf("accepted %s; the check reported: %s", strings.Join(named, ", "), m.Detail))
+		list := strings.Join(named, ", ")
+		if classify.TooManyToList(named) {
+			list = fmt.Sprintf("all %d differences", len(named))
+		}
+		m.Verdict, m.Detail = Pass, text.Line(fmt.Sprintf("accepted %s; the check reported: %s", list, m.Detail))
 		m.Value, m.HasValue = 0, false // it may be out of bounds, which would contradict the pass
 	}
 	return m, nil

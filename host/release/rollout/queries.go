@@ -10,6 +10,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/text"
 	"github.com/dodona-project/dodona/host/internal/units"
 	"github.com/dodona-project/dodona/host/release/verdict"
+	"github.com/dodona-project/dodona/internal/evidence/releasetests"
 	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -131,7 +132,8 @@ func (s State) queryChecks(e Evidence, now time.Time) (checks []Check, counted [
 			}
 			c = c.with(verdict, "failure %d, %d tolerated: %s", failed.GetCount(), q.failureLimit, c.Detail)
 		}
-		if c.Verdict == Missing && !r.runningSince.IsZero() {
+		// The tests run on an endpoint. Their plugin only reads the results.
+		if c.Verdict == Missing && !r.runningSince.IsZero() && q.Provider != releasetests.Provider {
 			earlier := "; the last attempt: " + c.Detail
 			c.cause = donav1.AnalysisResult_CAUSE_RETRYING
 			if c.effects.Pending {
@@ -139,7 +141,7 @@ func (s State) queryChecks(e Evidence, now time.Time) (checks []Check, counted [
 			}
 			c.runningSince, c.Detail = r.runningSince, fmt.Sprintf("running on host %s, for at most %s%s", r.runningOn, q.Timeout, earlier)
 		}
-		checks, counted = append(checks, c), append(counted, failed)
+		checks, counted = append(checks, c.withTestProgress(e.tests)), append(counted, failed)
 	}
 	return checks, counted
 }

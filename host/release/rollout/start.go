@@ -154,7 +154,7 @@ func (p *Prepared) look(tx store.ReadTx) (s *scene, same bool, err error) {
 	if s, err = p.c.scene(tx, p.req.GetService()); err != nil || s == nil {
 		return nil, false, err
 	}
-	return s, s.state.Phase.Live() && proto.Equal(s.record.GetSpec(), specOf(p.req)), nil
+	return s, s.state.Phase.Live() && proto.Equal(withoutTestsCheck(s.record.Spec), withoutTestsCheck(specOf(p.req))), nil
 }
 
 // specOf is what a rollout keeps of its request: all that makes it the same.
@@ -185,7 +185,7 @@ func (c *Controller) checkProviders(ctx context.Context, req *donav1.StartRollou
 			away = &refusal.Error{Kind: refusal.Unavailable, Field: at + ".provider", Reason: "plugin", Cause: err,
 				Text: fmt.Sprintf("is %s: the plugin is not running on host %s and cannot validate the query; see dona plugin inspect", limits.Quote(providerOf(q)), c.o.HostID)}
 		case !own && q.GetNoMaxValue() && !hasMin(q):
-			return nil, refusal.Field(at+".no_max_value", "leaves the query without a bound, and %s gives no verdict of its own: set max_value or min_value", limits.Quote(providerOf(q)))
+			return nil, refusal.Field(at+".max_value", "is missing, and %s gives no verdict of its own: give the check %s a max_value or a min_value", limits.Quote(providerOf(q)), limits.Quote(q.GetName()))
 		}
 	}
 	return away, nil
@@ -361,6 +361,9 @@ func (p *Prepared) begin(tx store.Tx, actor string, before *scene) (*statev1.Rol
 		FallbackVariant: lastResortFor(before, req), Previous: stillToVerify(before, req), CrashesSinceMs: p.crashesSinceMS,
 	}
 	r.Cause = transitionCause{}.stored(r.Reason)
+	if _, err := c.noteTests(tx, r); err != nil {
+		return nil, err
+	}
 	s, err := stateOf(r)
 	if err != nil {
 		return nil, err
@@ -392,7 +395,7 @@ func (p *Prepared) begin(tx store.Tx, actor string, before *scene) (*statev1.Rol
 	if err := c.variants.TrackRollout(tx, r, variants.Ending{}); err != nil {
 		return nil, err
 	}
-	return r, c.o.Audit.Append(tx, service, startEntry(id, req, actor))
+	return r, c.o.Audit.Append(tx, service, startEntry(id, req, spec.Analysis, actor))
 }
 
 // usualLifetime is how long after a failed rollout its calls may still dominate stable's window.
@@ -431,14 +434,14 @@ func (c *Controller) auditLift(tx store.Tx, actor, service, variant, reason stri
 		Detail: map[string]string{"variant": variant, "reason": reason}})
 }
 
-func startEntry(id string, req *donav1.StartRolloutRequest, actor string) audit.Entry {
+func startEntry(id string, req *donav1.StartRolloutRequest, checks []*donav1.AnalysisQuery, actor string) audit.Entry {
 	plan := planOf(req)
 	steps := make([]string, len(plan.Steps))
 	for i := range steps {
 		steps[i] = units.Percent(plan.step(i).GetBasisPoints())
 	}
-	queries := make([]string, len(req.GetAnalysis()))
-	for i, q := range req.GetAnalysis() {
+	queries := make([]string, len(checks))
+	for i, q := range checks {
 		queries[i] = q.GetName()
 	}
 	detail := map[string]string{

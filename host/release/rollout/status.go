@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/callstats"
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/release/summary"
+	"github.com/dodona-project/dodona/host/release/testrun"
 	"github.com/dodona-project/dodona/host/release/verdict"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -34,7 +35,10 @@ func (c *Controller) Status(tx store.ReadTx, service string) (*donav1.RolloutSta
 
 // statusOf accepts the current record or an ended one.
 func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollout) (*donav1.RolloutStatus, error) {
-	return c.summarizedStatus(tx, service, r, summary.Of)
+	return c.summarizedStatus(tx, service, r, func(in summary.Input) *donav1.ReleaseSummary {
+		in.TestMessage = in.Status.Tests.GetMessage()
+		return summary.Of(in)
+	})
 }
 
 func (c *Controller) summarizedStatus(tx store.ReadTx, service string, r *statev1.Rollout, summarize func(summary.Input) *donav1.ReleaseSummary) (*donav1.RolloutStatus, error) {
@@ -106,6 +110,9 @@ func (c *Controller) statusWithoutSummary(tx store.ReadTx, service string, r *st
 		st.Difference = cmp.Or(symptomOf(st.Difference), st.Difference)
 	}
 	if err := describeAccepted(tx, r, st); err != nil {
+		return nil, err
+	}
+	if st.Tests, err = testrun.Summary(tx, r); err != nil {
 		return nil, err
 	}
 	if st.Bake, err = c.variants.BakeStatus(tx, service, r); err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/text"
 	"github.com/dodona-project/dodona/host/internal/units"
+	"github.com/dodona-project/dodona/host/release/testrun"
 	"github.com/dodona-project/dodona/host/release/verdict"
 	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -103,6 +104,7 @@ type Evidence struct {
 
 	withdrawal bool          // see ControlRolloutRequest.withdrawal
 	fleet      verdict.Fleet // Endpoints and Heartbeat override its fields
+	tests      testrun.Progress
 }
 
 // Decision is what Step decided. With Event None and Refused empty, Next

@@ -67,7 +67,7 @@ func (c *Controller) summaryOfTransition(tx store.ReadTx, d Decision, r *statev1
 	st := &donav1.RolloutStatus{
 		Service: r.Spec.GetService(), CanaryVariant: s.Plan.Canary, StableVariant: s.Plan.Stable, Steps: s.Plan.Steps,
 		Reason: r.Reason, Analysis: cloneChecks(slices.Concat(r.Analysis, r.BuiltinChecks)), CanaryRequests: r.CanaryRequests, CanaryErrors: r.CanaryErrors,
-		Difference: cmp.Or(differencesOf(r)...), Differences: classify.Uncovered(r.Accepted, r.AllDifferences),
+		Difference: cmp.Or(differencesOf(r)...), Differences: classify.Uncovered(r.Accepted, r.AllDifferences), Tests: r.Tests,
 	}
 	s.cause.publish(st)
 	if d.Decisive != nil { // a check after the promotion is not in the record

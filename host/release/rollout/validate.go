@@ -67,7 +67,7 @@ func CheckPlan(req *donav1.StartRolloutRequest) error {
 		if err := checkTolerances(at, q, len(req.GetSteps())+len(req.GetSchedule())); err != nil {
 			return err
 		}
-		if err := cmp.Or(checkInterval(at, q, req), checkWhen(at, q), checkAfterPromotionSetting(at, q), checkPlaceholders(at, q)); err != nil {
+		if err := cmp.Or(checkInterval(at, q, req), checkWhen(at, q), checkAfterPromotionSetting(at, q), checkPlaceholders(at, q), checkTestsQuery(at, q)); err != nil {
 			return err
 		}
 		if p := verdict.LimitOf(req).BasisPoints(); verdict.TestsErrorLimit(q) && (p == 0 || p > 99*units.PerPercent) {

@@ -63,6 +63,8 @@ func (in *Input) stage() string {
 		return fmt.Sprintf("step %d of %d, at %s%%", in.Rollout.StepIndex+1, len(in.Status.Steps), units.Percent(in.Share))
 	case !in.Rollout.ReadyForTests:
 		return "starting"
+	case slices.ContainsFunc(in.awaitedChecks(), isTests):
+		return "tests"
 	case slices.ContainsFunc(in.awaitedChecks(), func(c *donav1.AnalysisResult) bool { return c.Provider == rehearse.Provider }):
 		return "rehearsal"
 	}
@@ -77,6 +79,9 @@ func (in *Input) awaitedChecks() []*donav1.AnalysisResult {
 }
 
 func checkLabel(c *donav1.AnalysisResult) string {
+	if isTests(c) {
+		return "Tests"
+	}
 	switch c.Name {
 	case comparegate.CheckName:
 		return "Comparison"
@@ -137,7 +142,7 @@ func (in *Input) stalled() *finding {
 	if in.Status.GetAlarm() == "" || in.Rollout.GetDeferred() != 0 {
 		return nil
 	}
-	f := cmp.Or(in.held(), &finding{variant: in.canary(), evidence: in.awaitedEvidence(), actions: []*action{in.abort()}})
+	f := cmp.Or(in.held(), in.testsWithoutResult(), &finding{variant: in.canary(), evidence: in.awaitedEvidence(), actions: []*action{in.abort()}})
 	f.level, f.attention = warning, true
 	f.headline = "the release of " + in.canary() + " is stuck"
 	f.now = []string{in.serving(), "It has passed its progress deadline, and continues only when this is resolved"}

@@ -54,6 +54,7 @@ func (in *Input) compared() (lines []*evidence) {
 	for _, c := range in.Status.Analysis {
 		switch {
 		case c.Verdict != donav1.Verdict_VERDICT_PASS, c.Provider == verdict.Provider, c.Name == comparegate.CheckName:
+		case isTests(c): // they have a line of their own
 		case c.Provider == rehearse.Provider && c.Value > 0:
 			parts = append(parts, count(int(c.Value), "page")+" before the first visitor")
 		case c.Provider != rehearse.Provider && c.CheckedUnix != 0:
@@ -73,7 +74,7 @@ func (in *Input) compared() (lines []*evidence) {
 	if len(parts) > 0 {
 		lines = append(lines, &evidence{Label: "Compared", Text: strings.Join(parts, ", then "), OldText: in.stableFailures(a)})
 	}
-	lines = append(lines, in.consoleErrors()...)
+	lines = slices.Concat(lines, in.passedTests(), in.consoleErrors())
 	hasFurtherFailures := in.Status.CanaryErrors > a.Failed || in.Status.CanaryAbandoned > 0
 	if inStep > 0 && (a.Compared+a.Failed == 0 || hasFurtherFailures) {
 		result := fmt.Sprintf("%d of %s failed", in.Status.CanaryErrors, count(inStep, "request"))
@@ -219,7 +220,7 @@ func (in *Input) withdrawal() *finding {
 	default:
 		return nil
 	}
-	f.level, f.headline = failed, in.describeRollback()
+	f.level, f.headline, f.quotes = failed, in.describeRollback(), in.regressions()
 	if r.CancelledVariant != "" {
 		f.now = append(f.now, "That also ended the release of "+r.CancelledVariant)
 	}
@@ -275,6 +276,8 @@ func (in *Input) describeRollback() string {
 	switch {
 	case r.ByOperator:
 		return variant + " was rolled back on request"
+	case breached >= 0 && isTests(in.Status.Analysis[breached]):
+		return outcome + ", because it failed its tests"
 	case rehearsed && route == "":
 		return outcome + ", because it failed the rehearsal"
 	case rehearsed && lostContent:

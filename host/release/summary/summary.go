@@ -35,6 +35,9 @@ type Input struct {
 	Now       time.Time
 	// OwnGate means that a user's plugin has replaced the compare gate's, and gets the proofs during the steps.
 	OwnGate bool
+	// TestMessage is that of Status.Tests. It is set only for a person who has requested the status, so
+	// that it reaches no notification or Kubernetes Event.
+	TestMessage string
 	Service
 
 	// earlier selects what is known about the versions before the rollout's; see predecessor.go.
@@ -73,7 +76,8 @@ type finding struct {
 	variant   string
 	headline  string
 	evidence  []*evidence
-	now       []string // sentences
+	quotes    []*evidence // from the canary's tests; they follow the first evidence, and are never cut
+	now       []string    // sentences
 	actions   []*action
 	stopped   string // see ReleaseSummary.stopped_predecessor
 	attention bool
@@ -96,7 +100,7 @@ func (in *Input) findings() []*finding {
 	return applicable(
 		in.deferredWithdrawal, in.undoneRollback, in.noInstance,
 		in.recentCrashes, in.recentCanaryCrash, in.failingSuccessor, in.worseRoutes, in.breachedChecks, in.earlierCrashes, in.outage,
-		in.restoreBlocker, in.stalled, in.awaitedOperator, in.checksWithoutData, in.blockedRelease, in.earlierCanaryCrash,
+		in.restoreBlocker, in.stalled, in.awaitedOperator, in.testsWithoutResult, in.checksWithoutData, in.blockedRelease, in.earlierCanaryCrash,
 		in.withdrawal, in.sharedFaults, in.excusedRoutes, in.held, in.uncaughtErrors, in.endedCrashes, in.endedFailures,
 		in.awaitedBoundary, in.boundaryOnStandby, in.progress,
 	)
@@ -132,11 +136,14 @@ func (in *Input) render(lead *finding, all []*finding, inherited *finding) *dona
 		in.addPredecessor(&f, inherited)
 	}
 	in.rank(&f)
-	return fit(&donav1.ReleaseSummary{
+	s := fit(&donav1.ReleaseSummary{
 		Level: f.level, UsersFailing: f.failing, NeedsAttention: f.attention, Variant: f.variant, Headline: f.headline,
 		Evidence: f.evidence, Actions: f.actions[:min(len(f.actions), maxActions)], StoppedPredecessor: f.stopped,
 		Stage: in.stage(), MinSecondsLeft: uint32(in.StepsLeft.Seconds()), Details: in.details(),
 	}, f.now)
+	s.Evidence = slices.Insert(s.Evidence, min(1, len(s.Evidence)), f.quotes...)
+	s.Evidence = s.Evidence[:min(len(s.Evidence), maxEvidence)]
+	return s
 }
 
 // offered returns a copy without the actions that could not be built.

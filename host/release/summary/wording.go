@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// MaxWords limits a summary, without its commands and details.
+	// MaxWords limits a summary, without its commands, details and quotes of tests.
 	MaxWords    = 64
 	maxEvidence = 3
 	maxBytes    = 400 // of each string

@@ -14,7 +14,7 @@ const AnyBelow = "/**"
 // A page includes its fields. An own difference must be listed as it is.
 func Covers(accepted []string, difference string) bool {
 	if IsOwn(difference) {
-		return slices.Contains(accepted, difference)
+		return slices.ContainsFunc(accepted, func(entry string) bool { return coversOwn(entry, difference) })
 	}
 	symptom, page, _ := strings.Cut(difference, ":")
 	return slices.ContainsFunc(accepted, func(entry string) bool {

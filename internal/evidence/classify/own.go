@@ -6,8 +6,17 @@ import (
 )
 
 // An own difference is a failure that a user's check has named, as check:CHECK:NAME. Only the
-// same string covers it, so it has no effect on the built-in checks or on another check.
+// same string or its suite covers it, so it has no effect on the built-in checks or on another check.
 const ownPrefix = "check:"
+
+const (
+	// MaxOwn limits the names of one breach, and those that are accepted for one variant.
+	MaxOwn = 1000
+	// MaxOwnName limits the bytes of such a name, as its check spells it.
+	MaxOwnName = 256
+	// SuiteSeparator follows the suite in a name.
+	SuiteSeparator = " > "
+)
 
 // Commas separate the differences in a Kubernetes annotation.
 var (
@@ -28,6 +37,31 @@ func OwnName(difference string) string {
 		return ""
 	}
 	return name
+}
+
+// Unescaped returns the name in an own difference as its check spells it.
+func Unescaped(difference string) string { return strings.ReplaceAll(OwnName(difference), "%2C", ",") }
+
+// Canonical escapes a difference that a person has copied from a check's output.
+func Canonical(difference string) string {
+	name := OwnName(difference)
+	if name == "" {
+		return difference
+	}
+	return strings.TrimSuffix(difference, name) + escapeName.Replace(strings.TrimSpace(name))
+}
+
+// coversOwn reports whether an accepted entry is an own difference, or a suite that contains it.
+func coversOwn(entry, difference string) bool {
+	rest, found := strings.CutPrefix(difference, entry)
+	return found && (rest == "" || strings.HasPrefix(rest, SuiteSeparator))
+}
+
+// TooManyToList reports whether a command should accept a rollback's differences without naming them.
+// That covers every name of a check, but only one built-in symptom.
+func TooManyToList(differences []string) bool {
+	const readable = 3
+	return len(differences) > readable && len(WithoutOwn(differences)) == 0
 }
 
 // IsOwn reports whether a difference is an own one.

@@ -6,11 +6,12 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/dodona-project/dodona/internal/evidence/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // Separator stands between the suite and the test in a name.
-const Separator = " > "
+const Separator = classify.SuiteSeparator
 
 // Name returns "SUITE > NAME", by which a test is shown and accepted.
 func Name(test *donav1.TestCase) string {

@@ -53,14 +53,14 @@ type ReleaseTestsClient interface {
 	//
 	// Audit: `tests.start` for a new lease; `svid.issue` for a task's identity.
 	ClaimTests(ctx context.Context, in *TestLease, opts ...grpc.CallOption) (*ClaimTestsReply, error)
-	// Extends a lease by 30 s. After that time, or once its endpoint is gone, another endpoint can take
-	// over. Stop the tests if no renewal has succeeded for 20 s.
+	// Extends a lease by 30 s. After that time, another endpoint can take over, so stop the tests if
+	// no renewal has succeeded for 20 s.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT, PERMISSION_DENIED: as for ClaimTests.
 	// - ABORTED: the lease is lost, or the rollout no longer waits. Stop the tests, and report nothing.
 	//
-	// Durability: best-effort.
+	// Durability: durable.
 	//
 	// Audit: none.
 	RenewTests(ctx context.Context, in *TestLease, opts ...grpc.CallOption) (*RenewTestsReply, error)
@@ -69,7 +69,7 @@ type ReleaseTestsClient interface {
 	// Errors:
 	// - INVALID_ARGUMENT: as for ClaimTests, or the results exceed a limit of TestResults.
 	// - PERMISSION_DENIED: as for ClaimTests.
-	// - ABORTED: the lease is lost, the rollout no longer waits, or stable's endpoint went away during
+	// - ABORTED: the lease is lost, the rollout no longer waits, or one of the two endpoints went away during
 	//   the run. The results are ignored.
 	//
 	// Durability: durable.
@@ -145,14 +145,14 @@ type ReleaseTestsServer interface {
 	//
 	// Audit: `tests.start` for a new lease; `svid.issue` for a task's identity.
 	ClaimTests(context.Context, *TestLease) (*ClaimTestsReply, error)
-	// Extends a lease by 30 s. After that time, or once its endpoint is gone, another endpoint can take
-	// over. Stop the tests if no renewal has succeeded for 20 s.
+	// Extends a lease by 30 s. After that time, another endpoint can take over, so stop the tests if
+	// no renewal has succeeded for 20 s.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT, PERMISSION_DENIED: as for ClaimTests.
 	// - ABORTED: the lease is lost, or the rollout no longer waits. Stop the tests, and report nothing.
 	//
-	// Durability: best-effort.
+	// Durability: durable.
 	//
 	// Audit: none.
 	RenewTests(context.Context, *TestLease) (*RenewTestsReply, error)
@@ -161,7 +161,7 @@ type ReleaseTestsServer interface {
 	// Errors:
 	// - INVALID_ARGUMENT: as for ClaimTests, or the results exceed a limit of TestResults.
 	// - PERMISSION_DENIED: as for ClaimTests.
-	// - ABORTED: the lease is lost, the rollout no longer waits, or stable's endpoint went away during
+	// - ABORTED: the lease is lost, the rollout no longer waits, or one of the two endpoints went away during
 	//   the run. The results are ignored.
 	//
 	// Durability: durable.

@@ -35,7 +35,7 @@ type TestAttempt struct {
 	ReportedMs       int64                  `protobuf:"varint,7,opt,name=reported_ms,json=reportedMs,proto3" json:"reported_ms,omitempty"` // store clock; 0 = not yet
 	StableEndpointId string                 `protobuf:"bytes,8,opt,name=stable_endpoint_id,json=stableEndpointId,proto3" json:"stable_endpoint_id,omitempty"`
 	StableInstanceId uint64                 `protobuf:"fixed64,9,opt,name=stable_instance_id,json=stableInstanceId,proto3" json:"stable_instance_id,omitempty"`
-	StableLost       bool                   `protobuf:"varint,10,opt,name=stable_lost,json=stableLost,proto3" json:"stable_lost,omitempty"` // the report was ignored, because that endpoint had gone away
+	StableLost       bool                   `protobuf:"varint,10,opt,name=stable_lost,json=stableLost,proto3" json:"stable_lost,omitempty"` // the report was ignored, because that endpoint or the canary's had gone away
 	Inconclusive     bool                   `protobuf:"varint,11,opt,name=inconclusive,proto3" json:"inconclusive,omitempty"`               // the results allow no verdict
 	Summary          *v1.TestSummary        `protobuf:"bytes,12,opt,name=summary,proto3" json:"summary,omitempty"`
 	ClaimedUnixMs    int64                  `protobuf:"varint,13,opt,name=claimed_unix_ms,json=claimedUnixMs,proto3" json:"claimed_unix_ms,omitempty"` // wall clock

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -23,6 +24,9 @@ func AcceptAdvice(st *donav1.RolloutStatus) (lines []string) {
 		}
 	}
 	command := fmt.Sprintf("  dona rollout accept %s --variant %s", st.GetService(), st.GetCanaryVariant())
+	if classify.TooManyToList(all) {
+		all = nil
+	}
 	for _, name := range all {
 		command += " --difference '" + strings.ReplaceAll(name, "'", `'\''`) + "'"
 	}
@@ -37,5 +41,16 @@ func accepted(st *donav1.RolloutStatus) string {
 			names[i] += " (inherited)"
 		}
 	}
-	return Clean(strings.Join(names, ", "))
+	return Clean(Differences(names))
+}
+
+// Differences joins the names of differences. Of hundreds of tests, it shows only the first.
+func Differences(names []string) string {
+	const maxOwn = 5
+	own := classify.OnlyOwn(names)
+	if len(own) <= maxOwn {
+		return strings.Join(names, ", ")
+	}
+	shown := append(classify.WithoutOwn(names), own[:maxOwn]...)
+	return fmt.Sprintf("%s and %d more", strings.Join(shown, ", "), len(own)-maxOwn)
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dodona-project/dodona/internal/evidence/releasetests"
 	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -78,8 +79,12 @@ func (s Style) summarizesAttention(st *donav1.RolloutStatus) bool {
 func unsummarizedChecks(st *donav1.RolloutStatus) []*donav1.AnalysisResult {
 	return slices.DeleteFunc(applicableChecks(st), func(a *donav1.AnalysisResult) bool {
 		builtIn := a.GetName() == comparegate.CheckName || a.GetName() == rehearse.CheckName
+		label := a.GetName()
+		if a.GetProvider() == releasetests.Provider {
+			label = "Tests"
+		}
 		settled := Ended(st.GetState()) && a.GetVerdict() == donav1.Verdict_VERDICT_PASS && !a.GetAfterPromotion()
-		quoted := slices.ContainsFunc(st.GetSummary().GetEvidence(), func(e *donav1.ReleaseSummary_Evidence) bool { return e.GetLabel() == a.GetName() })
+		quoted := slices.ContainsFunc(st.GetSummary().GetEvidence(), func(e *donav1.ReleaseSummary_Evidence) bool { return e.GetLabel() == label })
 		return builtIn || quoted || settled
 	})
 }

@@ -34,6 +34,7 @@ func (s Style) RolloutReport(d *donav1.RolloutDetail, failed ...FailedCheck) []s
 	for _, t := range r.tables {
 		out = append(append(out, ""), t.lines(s)...)
 	}
+	out = append(out, testMessage(d.GetStatus(), Clean)...)
 	if advice := AcceptAdvice(d.GetStatus()); len(advice) > 0 {
 		out = slices.Concat(out, []string{""}, advice)
 	}
@@ -65,6 +66,7 @@ func MarkdownReport(d *donav1.RolloutDetail, failed ...FailedCheck) []string {
 			}
 		}
 	}
+	out = append(out, testMessage(d.GetStatus(), codeSpan)...)
 	if advice := AcceptAdvice(d.GetStatus()); len(advice) > 0 { // no line of it can start with a fence
 		out = slices.Concat(out, []string{"", "```text"}, advice, []string{"```"})
 	}
@@ -142,7 +144,7 @@ func newReport(d *donav1.RolloutDetail, quote func(string) string) *report {
 	for _, a := range applicableChecks(st) {
 		checks.add(quote(checkName(a)), checkResult(st, a), quote(checkDetail(st, a)))
 	}
-	tables := []*table{traffic, promoted, failedRoutesTable(d.GetComparison(), quote), errorsTable(d.GetComparison(), quote), opinionsTable(d.GetComparison(), quote), checks}
+	tables := []*table{traffic, promoted, failedRoutesTable(d.GetComparison(), quote), errorsTable(d.GetComparison(), quote), opinionsTable(d.GetComparison(), quote), checks, testsTable(st, quote)}
 	r.tables = slices.DeleteFunc(tables, func(t *table) bool { return len(t.rows) == 1 })
 	return r
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/evidence/releasetests"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -23,7 +24,8 @@ func acceptCommand(a *cliapp.App) *cobra.Command {
 		Use:   "accept SERVICE",
 		Short: "Accept a deliberate difference between a variant and stable",
 		Example: `  dona rollout accept web --variant v2
-  dona rollout accept web --variant v3 --difference 'not-found:GET /cart'`,
+  dona rollout accept web --variant v3 --difference 'not-found:GET /cart'
+  dona rollout accept web --variant v3 --difference check:tests:Favorites`,
 		Long: `Make the compare gate ignore a deliberate difference, such as a removed page,
 until the variant is promoted. Everything else is still compared. A variant that
 supersedes it inherits the difference. To declare one in the repository instead,
@@ -44,6 +46,10 @@ A failure that your own check has named is check:CHECK:NAME. The check passes wh
 every failure that it names is accepted. A superseding variant inherits that only
 if NAME is a built-in symptom.
 
+Without --difference, this accepts every test that regressed in the last run of
+the release's own tests. To accept only some, name them as 'check:tests:SUITE > TEST',
+or a whole suite as check:tests:SUITE.
+
 The difference "migration" declares that the previous version must get no requests
 after the promotion to find out whether it does better.`,
 		Args: cliapp.Args("SERVICE"),
@@ -59,7 +65,7 @@ after the promotion to find out whether it does better.`,
 		},
 	}
 	cmd.Flags().StringVar(&request.Variant, "variant", "", "the variant that differs (default: the latest rollout's canary)")
-	cmd.Flags().StringArrayVar(&request.Differences, "difference", nil, "`SYMPTOM[:ROUTE]` or check:CHECK:NAME to accept; repeatable (default: the one that the rollout reports)")
+	cmd.Flags().StringArrayVar(&request.Differences, "difference", nil, "`SYMPTOM[:ROUTE]` or check:CHECK:NAME to accept; repeatable (default: what caused the rollback)")
 	cliapp.ReasonFlag(cmd, &request.Reason)
 	return cmd
 }
@@ -103,7 +109,7 @@ func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest
 		}); err != nil {
 			next = "cannot read its state: " + err.Error()
 		}
-		line := fmt.Sprintf("%s: accepted %s for %s", request.Service, cmp.Or(strings.Join(accepted, ", "), "the difference"), variant)
+		line := fmt.Sprintf("%s: accepted %s for %s", request.Service, cmp.Or(render.Differences(accepted), "the difference"), variant)
 		if len(request.Differences) == 0 && rollout.GetBreachedCheck() == rehearse.CheckName {
 			line += ", and any other page on which the rehearsal found that symptom"
 		}
@@ -127,14 +133,17 @@ func warnAboutAccepted(a *cliapp.App, variant string, accepted []string, rollout
 		}
 	}
 	if remaining := rollout.GetDifferences(); len(remaining) > 0 {
-		a.Warnf("%s has other differences, which are not accepted: %s", variant, render.Clean(strings.Join(remaining, ", ")))
+		a.Warnf("%s has other differences, which are not accepted: %s", variant, render.Clean(render.Differences(remaining)))
 	}
 }
 
 // lacksCheck reports whether an own difference belongs to none of a rollout's checks. rollout may be nil.
 func lacksCheck(rollout *donav1.RolloutStatus, difference string) bool {
 	names := func(check *donav1.AnalysisResult) bool { return classify.IsOwnOf(check.GetName(), difference) }
-	return rollout != nil && classify.IsOwn(difference) && !slices.ContainsFunc(rollout.Analysis, names)
+	// A pending rollout gains the check of the tests when its canary registers.
+	mayGain := rollout.GetState() == donav1.RolloutStatus_STATE_PENDING && classify.IsOwnOf(releasetests.CheckName, difference)
+	isAbsent := rollout != nil && !slices.ContainsFunc(rollout.Analysis, names)
+	return classify.IsOwn(difference) && isAbsent && !mayGain
 }
 
 // adviseAccepting prints how to accept the differences of a rollback. With --json, they are only a

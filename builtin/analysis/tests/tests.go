@@ -1,0 +1,60 @@
+// Package tests is the analysis plugin dona-tests, which decides on the results of a release's own
+// tests. It sends no request: an endpoint of the canary has run them, and the host passes the results.
+package tests
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+
+	"github.com/dodona-project/dodona/internal/evidence/classify"
+	"github.com/dodona-project/dodona/internal/evidence/releasetests"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
+)
+
+// maxListed keeps the evidence within 64 KiB, unless many characters of the names need escapes.
+const maxListed = 50
+
+// evidence enters the audit log, so it has names but not the message.
+type evidence struct {
+	Runs        int      `json:"runs"`
+	Passed      int      `json:"passed"`
+	Regressions testList `json:"regressions"`
+	Failing     testList `json:"failing_on_both"`
+	Flaky       testList `json:"flaky"`
+}
+
+type testList struct {
+	Count int      `json:"count"`
+	First []string `json:"first,omitempty"`
+}
+
+func listOf(tests []*donav1.TestCase) testList {
+	return testList{Count: len(tests), First: releasetests.Names(tests[:min(len(tests), maxListed)])}
+}
+
+// Evaluate breaches if a test has regressed, and names each such test. Its value is their number.
+func Evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.EvaluateReply, error) {
+	e := releasetests.Evaluate(req.GetTests(), req.GetStableVariant(), req.GetCanaryVariant())
+	reply := &pluginv1.EvaluateReply{Verdict: e.Verdict, Detail: e.Detail}
+	if e.Verdict == donav1.Verdict_VERDICT_MISSING {
+		return reply, nil
+	}
+	reply.Value, reply.HasValue, reply.Differences = float64(len(e.Regressions)), true, differences(e.Regressions)
+	var err error
+	reply.Evidence, err = json.Marshal(evidence{
+		Runs: len(req.Tests.Runs), Passed: e.Passed, Regressions: listOf(e.Regressions), Failing: listOf(e.Failing), Flaky: listOf(e.Flaky),
+	})
+	return reply, err
+}
+
+// differences names the regressions, or their suites if a breach cannot have that many names.
+func differences(regressions []*donav1.TestCase) []string {
+	if len(regressions) <= classify.MaxOwn {
+		return releasetests.Names(regressions)
+	}
+	inSuite := func(test *donav1.TestCase) bool { return test.Suite != "" }
+	others := slices.DeleteFunc(slices.Clone(regressions), inSuite)
+	return append(releasetests.Suites(regressions), releasetests.Names(others)...)
+}
