@@ -119,7 +119,7 @@ func (c Check) withTestProgress(p testrun.Progress) Check {
 	case testrun.Blocked:
 		return waiting.with(Missing, "%s; %s", p.Detail, p.Advice)
 	case testrun.Reported:
-		if c.Verdict == Missing && !c.effects.Pending {
+		if c.Verdict == Missing && !c.effects.Pending && p.Advice != "" {
 			return c.with(Missing, "%s; %s", c.Detail, p.Advice)
 		}
 	}

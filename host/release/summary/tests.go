@@ -29,11 +29,11 @@ func (in *Input) testsCheck() *donav1.AnalysisResult {
 func (in *Input) testsWithoutResult() *finding {
 	c := in.testsCheck()
 	waits := in.live() && !in.inStep() && in.Rollout.ReadyForTests
-	if !waits || c.GetVerdict() != donav1.Verdict_VERDICT_MISSING || c.Cause != donav1.AnalysisResult_CAUSE_OTHER {
+	start, _, hasAdvice := strings.Cut(c.GetDetail(), ", or to skip the tests, ")
+	if !waits || !hasAdvice {
 		return nil
 	}
-	advice := c.Detail[strings.LastIndex(c.Detail, "; ")+1:]
-	remedy, _, _ := strings.Cut(strings.TrimSpace(advice), ", or to skip")
+	_, remedy, _ := strings.CutLast(start, "; ")
 	return &finding{
 		level: warning, variant: in.canary(), attention: true,
 		headline: in.canary() + " cannot get visitors yet, because its tests have no result",

@@ -81,7 +81,7 @@ const (
 type Progress struct {
 	Stage  Stage
 	Detail string    // for people; empty with None and Reported
-	Advice string    // what to do if the stage is Blocked, or the results allow no verdict
+	Advice string    // what to do; set only if the stage is Blocked, or the results allow no verdict
 	Since  time.Time // Running: the start, by the wall clock
 
 	attempt    *statev1.TestAttempt
@@ -129,7 +129,9 @@ func (l *Leases) Progress(tx store.ReadTx, r *statev1.Rollout) (Progress, error)
 	if exhausted {
 		remedy = "abort the rollout and release " + canary + " again"
 	}
-	p.Advice = remedy + ", or to skip the tests, run: dona rollout promote " + service
+	if p.Stage == Blocked || p.Stage == Reported && attempt.Inconclusive {
+		p.Advice = remedy + ", or to skip the tests, run: dona rollout promote " + service
+	}
 	return p, nil
 }
 

@@ -1,0 +1,118 @@
+package releasetests_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/dodona-project/dodona/internal/evidence/releasetests"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// runOf reads cases such as "a+ b- c~", which pass, fail and are skipped.
+func runOf(text string) releasetests.Run {
+	outcomes := map[byte]donav1.TestCase_Outcome{'+': donav1.TestCase_OUTCOME_PASSED, '-': donav1.TestCase_OUTCOME_FAILED, '~': donav1.TestCase_OUTCOME_SKIPPED}
+	run := releasetests.Run{Requests: 1, ExitCode: 1}
+	switch text {
+	case "crash":
+		return releasetests.Run{Problem: donav1.TestRun_PROBLEM_NO_REPORT, Message: "boom"}
+	case "idle":
+		text, run.Requests = "a+", 0
+	}
+	for word := range strings.FieldsSeq(text) {
+		name, mark := word[:len(word)-1], word[len(word)-1]
+		run.Cases = append(run.Cases, releasetests.Case{Suite: "S", Name: name, Outcome: outcomes[mark], Message: name + " failed"})
+	}
+	return run
+}
+
+// collect fails unless exactly these runs are requested.
+func collect(t *testing.T, runs ...releasetests.Run) *donav1.TestResults {
+	t.Helper()
+	var done int
+	results, err := releasetests.Collect(func(version releasetests.Version) (releasetests.Run, error) {
+		if done == len(runs) || int(version) != done%2 {
+			return releasetests.Run{}, errors.New("an unexpected run")
+		}
+		done++
+		return runs[done-1], nil
+	})
+	if err != nil || done != len(runs) {
+		t.Fatalf("after %d runs: %v", done, err)
+	}
+	if err := releasetests.Validate(results); err != nil {
+		t.Fatal(err)
+	}
+	return results
+}
+
+func TestVerdicts(t *testing.T) {
+	for _, c := range []struct{ name, runs, want, message string }{
+		{"healthy", "a+ b-|a+ b-", "PASS 1 test passes on v1 and v2; 1 fails on both []", ""},
+		{"a new feature", "a+ b-|a+ b+ c+", "PASS 1 test passes on v1 and v2 []", ""},
+		{"absent, skipped and failed", "a+ b+ c+|b~ c-|a+ b+ c+|b~ c-", "BREACH 3 tests in 1 suite pass on v1 and not on v2 [S > a S > b S > c]", "c failed"},
+		{"flaky on the new version", "a+ b+|a+ b-|a+ b+|a+ b+", "PASS 1 test passes on v1 and v2; 1 is flaky []", ""},
+		{"works only once", "a+ b+|a+ b-|a+ b-|a+ b-", "PASS 1 test passes on v1 and v2; 1 is flaky []", ""},
+		{"a name twice, in any order", "a+ a-|a- a+", "PASS 1 test passes on v1 and v2; 1 fails on both []", ""},
+		{"one of two with a name", "a+ a+|a- a+|a+ a+|a+ a-", "BREACH 1 test passes on v1 and not on v2 [S > a #2]", "a failed"},
+		{"random names", "a+|b+|c+|d+", "MISSING no test gave the same result twice, so nothing was compared []", ""},
+		{"no pass on the old version", "a-", "MISSING no test passed on v1", "a failed"},
+		{"none in the second round", "a+|a-|a-", "MISSING no test passed on v1", "a failed"},
+		{"a crash on the new version", "a+|crash", "MISSING the test command wrote no report for v2", "boom"},
+		{"another target", "idle", "MISSING the test command sent no request to v1", ""},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			var runs []releasetests.Run
+			for text := range strings.SplitSeq(c.runs, "|") {
+				runs = append(runs, runOf(text))
+			}
+			results := collect(t, runs...)
+			e := releasetests.Evaluate(results, "v1", "v2")
+			got := fmt.Sprint(e.Verdict, " ", e.Detail, " ", releasetests.Names(e.Regressions))
+			if !strings.HasPrefix(got, "VERDICT_"+c.want) || results.Message != c.message {
+				t.Errorf("got %s, with the message %q", got, results.Message)
+			}
+		})
+	}
+}
+
+func TestUnconfirmedRegressionsAreMissing(t *testing.T) {
+	results := collect(t, runOf("a+ b+"), runOf("a+ b+"))
+	results.Tests[1].Outcomes[1] = donav1.TestCase_OUTCOME_FAILED
+	if e := releasetests.Evaluate(results, "v1", "v2"); e.Verdict != donav1.Verdict_VERDICT_MISSING {
+		t.Errorf("got %v", e)
+	}
+}
+
+func TestTextsAreCleanedAndBounded(t *testing.T) {
+	long := "\x1b[31m\xff\n" + strings.Repeat("é ", 3000)
+	run := func(outcome donav1.TestCase_Outcome) releasetests.Run {
+		return releasetests.Run{Requests: 1, Cases: []releasetests.Case{
+			{Suite: long, Name: long + "1", Outcome: outcome, Message: long},
+			{Suite: long, Name: long + "2", Outcome: outcome},
+			{Outcome: outcome},
+		}}
+	}
+	passes, fails := run(donav1.TestCase_OUTCOME_PASSED), run(donav1.TestCase_OUTCOME_FAILED)
+	results := collect(t, passes, fails, passes, fails)
+	if len(results.Tests) != 3 || !strings.HasPrefix(results.Message, "[31m") {
+		t.Errorf("got %v", results)
+	}
+	results.Message = "\x1b[2J"
+	if releasetests.Validate(results) == nil {
+		t.Error("a control character is valid")
+	}
+}
+
+func TestTooManyTestsAreAProblem(t *testing.T) {
+	for count, name := range map[int]string{releasetests.MaxTests + 1: "t", releasetests.MaxTests: strings.Repeat("t", 140)} {
+		run := releasetests.Run{Requests: 1}
+		for n := range count {
+			run.Cases = append(run.Cases, releasetests.Case{Name: fmt.Sprint(name, n), Outcome: donav1.TestCase_OUTCOME_PASSED})
+		}
+		if got := collect(t, run).Runs[0].Problem; got != donav1.TestRun_PROBLEM_TOO_LARGE {
+			t.Errorf("%d tests: got %v", count, got)
+		}
+	}
+}
