@@ -430,6 +430,21 @@ func TestOneSiteDoesNotHideTheOthersRefusals(t *testing.T) {
 	}
 }
 
+func TestReasonsOfSuspendedPairs(t *testing.T) {
+	f := newFixture(t)
+	paused, hung := banned("a1", "shop.example"), banned("a2", "shop.example")
+	paused.Status = 429
+	hung.Status, hung.ErrorClass = 0, controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT
+	f.send(paused, hung)
+	var got []string
+	for _, r := range f.report(&request{}).Refusals {
+		got = append(got, r.Ban.GetReason())
+	}
+	if !slices.Equal(got, []string{"status 429", "timeout"}) {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestNamesStayText(t *testing.T) {
 	for name, want := range map[string]string{
 		"":                       none,

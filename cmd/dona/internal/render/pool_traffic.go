@@ -20,9 +20,10 @@ func (s Style) PoolTraffic(req *controlplanev1.GetTrafficRequest, r *controlplan
 	}
 	requests := total.GetRequests()
 	lines := []string{
-		fmt.Sprintf("%s: %s, %s, %s sent, %s received", s.Bold("In the "+window), count(int(requests), "request"),
+		fmt.Sprintf("%s: %s, %s, %s, %s sent, %s received", s.Bold("In the "+window), count(int(requests), "request"),
+			count(int(total.GetRefusedAttempts()), "refused attempt"),
 			count(int(total.GetBans()), "ban"), byteCount(total.GetBytesUp()), byteCount(total.GetBytesDown())),
-		fmt.Sprintf("  %s rejected as the client's mistake, %s refused by the site, %s failed in the pool",
+		fmt.Sprintf("  Requests: %s rejected as the client's mistake, %s refused by the site, %s failed in the pool",
 			share(total.GetRejectedRequests(), requests), share(total.GetRefusedRequests(), requests), share(total.GetFailedRequests(), requests)),
 	}
 	if n := r.GetDroppedOutcomes(); n > 0 {

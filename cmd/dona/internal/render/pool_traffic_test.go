@@ -10,7 +10,7 @@ import (
 func TestPoolTrafficKeepsNamesAsTextAndReportsGaps(t *testing.T) {
 	name := "a\x1b[2J\nb"
 	rows := []*controlplanev1.TrafficRow{
-		{Name: name, Counts: &controlplanev1.TrafficCounts{Requests: 8, RejectedRequests: 1, RefusedRequests: 4, FailedRequests: 2, BytesDown: 999_999}, Approximate: true},
+		{Name: name, Counts: &controlplanev1.TrafficCounts{Requests: 8, RejectedRequests: 1, RefusedRequests: 4, RefusedAttempts: 5, FailedRequests: 2, BytesDown: 999_999}, Approximate: true},
 		{Name: strings.Repeat("x", 240) + ".example"},
 	}
 	ban := &controlplanev1.Avoidance{Kind: controlplanev1.Avoidance_KIND_BAN, Site: name, Client: name}
@@ -29,7 +29,7 @@ func TestPoolTrafficKeepsNamesAsTextAndReportsGaps(t *testing.T) {
 	text := strings.Join(lines, "\n")
 	for _, want := range []string{
 		"1 (12.5%) rejected as the client's mistake, 4 (50.0%) refused by the site, 2 (25.0%) failed in the pool",
-		"up to 7 requests may be missing", "3 requests came from gateways", "8+  1 (12.5%)  4 (50.0%)  2 (25.0%)", "1.0 MB", "xx.example", "+ at least",
+		"8 requests, 5 refused attempts", "up to 7 requests may be missing", "3 requests came from gateways", "8+  1 (12.5%)  4 (50.0%)  2 (25.0%)", "1.0 MB", "xx.example", "+ at least",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%q is missing from\n%s", want, text)

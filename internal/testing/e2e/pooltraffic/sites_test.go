@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/dodona-project/dodona/internal/testing/systest"
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 
 // exitsOf returns the exits of a gateway's proxies, in order.
@@ -68,6 +69,11 @@ func TestNeighborsFailTogether(t *testing.T) {
 				}
 			}
 			p.awaitEqualTotals()
+			reason := map[string]string{"http": "status 403", "connect": "connection closed", "socks5": "connection closed"}[protocol]
+			refusals := query(p, &controlplanev1.GetTrafficResponse{}, "pool traffic --limit 100").Refusals
+			if !slices.ContainsFunc(refusals, func(r *controlplanev1.SiteRefusal) bool { return r.Ban.GetReason() == reason }) {
+				t.Errorf("no ban has the reason %q: %v", reason, refusals)
+			}
 		})
 	}
 }
