@@ -3,6 +3,7 @@
 package owntests
 
 import (
+	"encoding/base64"
 	"fmt"
 	"io"
 	"io/fs"
@@ -63,8 +64,8 @@ func TestCrashOfTheRunnerDecidesNothing(t *testing.T) {
 	s.startFirst("")
 	visit := s.startProxy()
 	s.launch("v2", `test -e ran && { echo out of memory; kill -9 $$; }; touch ran; `+suite, "")
-	s.UntilPrinted("wrote no report for v2", "dona rollout status web")
-	s.UntilPrinted("out of memory", "dona rollout status web")
+	s.AwaitOutput("dona rollout status web", "wrote no report for v2")
+	s.MustPrint(0, "out of memory", "dona rollout status web")
 	s.expectWaiting(visit, "v2")
 	s.expectRuns("v1")
 }
@@ -153,7 +154,9 @@ func TestSecretsStayOnTheInstance(t *testing.T) {
 		notifications += string(body)
 	})
 	url := s.Write("webhook.url", "http://"+receiver)
-	s.startHost("notifications.file: " + s.Write("notifications.yaml", "receivers: [{name: ops, url: {file: "+url+"}}]") + "\n")
+	key := s.Write("webhook.key", base64.StdEncoding.EncodeToString([]byte("thirty-two bytes of signing key!")))
+	receivers := fmt.Sprintf("receivers: [{name: ops, url: {file: %s}, signing_key: {file: %s}}, {name: chat, url: {file: %[1]s}, format: slack}]", url, key)
+	s.startHost("notifications.file: " + s.Write("notifications.yaml", receivers) + "\n")
 	s.startFirst("")
 	s.Export("SHOP_KEY=sk_live_93e1b7")
 	s.launch("bad", suite, "").ExpectExit(6)
@@ -164,7 +167,7 @@ func TestSecretsStayOnTheInstance(t *testing.T) {
 		sent = notifications
 		return strings.Contains(sent, "rollout.rollback")
 	})
-	s.Sh("dona attest fetch web --full --out audit")
+	s.Sh("dona attest fetch web --out audit")
 	audit := s.contents("audit")
 	if !strings.Contains(audit, "rollout.rollback") || strings.Contains(audit+sent, "the total is 41") {
 		t.Errorf("the audit log lacks the rollback, or it or a notification has the message:\n%s\n%s", audit, sent)
