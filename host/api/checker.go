@@ -213,7 +213,7 @@ func (s *CheckerControlPlane) ReportObservations(ctx context.Context, req *contr
 // speaks of no task.
 func report(o *controlplanev1.HealthObservation) healthcheck.Report {
 	r := healthcheck.Report{
-		Token: o.GetLeaseToken(), Result: o.GetResult(), ErrorClass: o.GetErrorClass(), Status: o.GetStatus(), Protocol: o.GetProtocol(),
+		Token: o.GetLeaseToken(), Result: o.GetResult(), ErrorClass: o.GetErrorClass(), Status: o.GetStatus(), Protocol: o.GetProtocol(), SiteFailure: o.GetSiteFailure(),
 		Detail: line.Of(o.GetDetail(), probe.MaxDetail), Latency: time.Duration(o.GetLatencyMs()) * time.Millisecond,
 		Subject: healthcheck.Subject{Level: o.GetLevel(), Proxy: o.GetProxyId(), Routing: o.GetRoutingName(), URL: o.GetTargetUrl(), EgressIP: o.GetEgressIp()},
 	}

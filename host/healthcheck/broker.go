@@ -73,6 +73,10 @@ type Sighting struct {
 
 	EgressIP string
 	Protocol controlplanev1.Proxy_Protocol // detected; 0 = the task's
+
+	ErrorClass  controlplanev1.ErrorClass
+	Status      uint32
+	SiteFailure controlplanev1.SiteFailure
 }
 
 // Effect is what follows from an observation for the tasks.

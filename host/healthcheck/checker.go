@@ -154,6 +154,7 @@ func (c *Checker) check(ctx context.Context, t Task) Report {
 			r.Subject.EgressIP = o.EgressIP.String()
 		}
 		r.Result, r.ErrorClass, r.Detail, r.Status, r.Latency, r.Protocol = o.Result, o.ErrorClass, o.Detail, o.Status, o.Latency, o.Protocol
+		r.SiteFailure = o.SiteFailure
 		if err != nil {
 			r.Result = controlplanev1.HealthObservation_RESULT_INCONCLUSIVE
 			if r.Detail == "" {

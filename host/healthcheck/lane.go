@@ -49,6 +49,7 @@ func (b *Broker) observe(tx store.Tx, batch *reportBatch, plane Reducer, p place
 	s := Sighting{Task: t, Run: Reduce(rules, t.Health, o), Rules: rules, AtMs: o.AtMs, EgressIP: r.Subject.EgressIP, Protocol: r.Protocol}
 	s.Counts = (o.Result == success || o.Result == failure) && o.IssuedMs >= t.GetHealth().GetIssuedMs()
 	s.Good = o.Result == success
+	s.ErrorClass, s.Status, s.SiteFailure = r.ErrorClass, r.Status, r.SiteFailure
 	if s.Counts {
 		s.Run.AuthFailed = r.ErrorClass == controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH
 	}

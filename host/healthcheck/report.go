@@ -25,6 +25,7 @@ type Report struct {
 	Status           uint32
 	Latency          time.Duration
 	Protocol         controlplanev1.Proxy_Protocol // detected; 0 = the task's
+	SiteFailure      controlplanev1.SiteFailure
 }
 
 // Name is the name of the task that the report speaks of; empty when that was none.

@@ -3,7 +3,6 @@ package pool
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -33,6 +32,9 @@ func (a admission) reduce(r healthcheck.Rules, p health.Proxy, s health.Seen) he
 	if p.Health.Unadmitted {
 		a.excludeUnchecked(p.Health)
 	}
+	if s.Site != proxyFailure {
+		return a.siteFailed(r, p, s)
+	}
 	passed, before := s.Counts && s.Good, p
 	switch {
 	case s.Level == health.Basic && passed:
@@ -40,21 +42,16 @@ func (a admission) reduce(r healthcheck.Rules, p health.Proxy, s health.Seen) he
 	case s.Level == health.Basic && a.waivesBasic(p.Health):
 		return p
 	}
-	var enabled []controlplanev1.CheckLevel
-	if a.Basic {
-		enabled = append(enabled, health.Basic)
+	p = health.Reduce(r, a.levels(), p, s)
+	if s.Level != health.Basic && s.Counts {
+		a.endSiteFailure(r, p.Health, s)
 	}
-	if a.EgressURL != "" {
-		enabled = append(enabled, health.Egress)
-	}
-	p = health.Reduce(r, enabled, p, s)
 	if s.Level == health.Target && s.Counts {
 		recordVerdict(p.Health, s)
-		decides := p.Health.NoHandshake || !a.Basic || p.Health.Unadmitted && a.gated
-		if decides && (passed || len(a.exclusions(p.Health)) == len(a.targets)) {
+		if a.targetsDecide(p.Health) && (passed || a.failsEveryTarget(p.Health)) {
 			asBasic := s
 			asBasic.Level = health.Basic
-			p = health.Reduce(r, enabled, p, asBasic)
+			p = health.Reduce(r, a.levels(), p, asBasic)
 		}
 	}
 	switch h := p.Health; {
@@ -64,7 +61,35 @@ func (a admission) reduce(r healthcheck.Rules, p health.Proxy, s health.Seen) he
 	default: // another check must pass first
 		p.State, h.LastError = before.State, before.Health.LastError
 	}
+	if a.reachesNoSite(p.Health) {
+		return holdEjection(before, p)
+	}
 	return p
+}
+
+// levels lists the upstream's own checks.
+func (a admission) levels() (enabled []controlplanev1.CheckLevel) {
+	if a.Basic {
+		enabled = append(enabled, health.Basic)
+	}
+	if a.EgressURL != "" {
+		enabled = append(enabled, health.Egress)
+	}
+	return enabled
+}
+
+// targetsDecide reports whether TARGET checks stand in for BASIC.
+func (a admission) targetsDecide(h *statev1.ProxyHealth) bool {
+	awaited := h.Unadmitted && a.gated
+	return h.NoHandshake || !a.Basic || awaited
+}
+
+// failsEveryTarget reports whether each target excludes a proxy for a failure of its own.
+func (a admission) failsEveryTarget(h *statev1.ProxyHealth) bool {
+	return !slices.ContainsFunc(a.targets, func(t routed) bool {
+		at, found := findDenied(h, t.routing, t.URL)
+		return !found || h.Denied[at].SiteFailure != proxyFailure
+	})
 }
 
 // passedOwnChecks reports whether a new proxy has passed the checks of its upstream, and at least one.
@@ -81,6 +106,9 @@ func (a admission) waivesBasic(h *statev1.ProxyHealth) bool {
 
 // excludeUnchecked adds a pending exclusion for each target that has none.
 func (a admission) excludeUnchecked(h *statev1.ProxyHealth) {
+	// A proxy that was listed or enabled again must pass the URLs whose sites failed before.
+	h.Denied = slices.DeleteFunc(h.Denied, func(d *statev1.DeniedTarget) bool { return d.SiteFailure != proxyFailure })
+	h.FailedTraffic = false
 	for _, t := range a.targets {
 		if at, found := findDenied(h, t.routing, t.URL); !found {
 			h.Denied = slices.Insert(h.Denied, at, &statev1.DeniedTarget{Routing: t.routing, Url: t.URL, Pending: true})
@@ -103,25 +131,4 @@ func findDenied(h *statev1.ProxyHealth, routing, url string) (at int, found bool
 	return slices.BinarySearchFunc(h.Denied, routing, func(d *statev1.DeniedTarget, _ string) int {
 		return cmp.Or(cmp.Compare(d.Routing, routing), cmp.Compare(d.Url, url))
 	})
-}
-
-// exclusions lists the configured targets that a proxy has not passed.
-func (a admission) exclusions(h *statev1.ProxyHealth) (all []*statev1.DeniedTarget) {
-	for _, t := range a.targets {
-		if at, found := findDenied(h, t.routing, t.URL); found {
-			all = append(all, h.Denied[at])
-		}
-	}
-	return all
-}
-
-// exclusionText names the routings that exclude a proxy after a failed check, with the causes.
-func (a admission) exclusionText(h *statev1.ProxyHealth) string {
-	var parts []string
-	for _, d := range a.exclusions(h) {
-		if d.Reason != "" {
-			parts = append(parts, "excluded from routing "+d.Routing+": "+d.Reason)
-		}
-	}
-	return strings.Join(parts, "; ")
 }

@@ -212,7 +212,7 @@ func (c *census) supply(out ownership.Upstream, u *poolconfig.Upstream, proxies 
 		case (u.Shared || deferred(proxy)) && (workers[proxy.Owner] == nil || !workers[proxy.Owner].Leaving): // not rebalanced
 		default:
 			out.Owned[proxy.Owner] = append(out.Owned[proxy.Owner], proxy.Id)
-			if proxy.State == ownership.Unhealthy {
+			if proxy.State == ownership.Unhealthy || proxy.State == ownership.Suspect && proxy.ReachesNoSite {
 				out.Unhealthy[proxy.Owner] = append(out.Unhealthy[proxy.Owner], proxy.Id)
 			}
 		}

@@ -286,10 +286,9 @@ func (p *Pool) Observe(tx store.Tx, o healthcheck.Sighting) (healthcheck.Effect,
 		Level: level, Counts: o.Counts, Good: o.Good, Run: o.Run, AtMs: o.AtMs, Reason: o.Reason,
 		Believed: o.Counts && !o.Good && o.Word.Believed(o.Rules, o.Run),
 	}
-	if level == health.Target {
-		seen.Routing, seen.URL = o.Task.Routing, o.Task.Url
-	}
 	if level != health.Basic {
+		seen.Routing, seen.URL = o.Task.Routing, o.Task.Url
+		seen = blame(before, o, seen)
 		// The site may be down. If it is not, a proxy that is not in use needs no protection.
 		seen.Believed = o.Task.Health.GetPassedElsewhere() && (seen.Believed || before.Health.Unadmitted)
 	}
@@ -298,11 +297,13 @@ func (p *Pool) Observe(tx store.Tx, o healthcheck.Sighting) (healthcheck.Effect,
 	if o.Counts {
 		after.Health.AuthFailed = o.Run.GetAuthFailed()
 	}
-	effect := healthcheck.Effect{Wait: health.Wait(o.Rules, after, level, o.Run)}
+	effect := healthcheck.Effect{Wait: health.Wait(o.Rules, after, level, seen.Run)}
 	waived := rules.waivesBasic(after.Health)
 	switch {
 	case waived && level == health.Basic:
 		effect.Wait = o.Rules.Longest
+	case seen.Site != proxyFailure:
+		effect.Wait = waitAfterSiteFailure(o.Rules, after, seen.Run)
 	case after.Health.Unadmitted && o.Good: // it is waiting for another check
 		effect.Wait = o.Rules.Interval
 	case level == health.Target && awaitsOutageEnd(after, o):
@@ -334,18 +335,20 @@ func awaitsOutageEnd(p health.Proxy, o healthcheck.Sighting) bool {
 // found writes what is known of a proxy now, where that is something else than before:
 // every change of a proxy is looked at by all hosts.
 func (p *Pool) found(tx store.Tx, a admission, proxy *statev1.ProxyState, h health.Proxy, egressIP string, now int64) error {
-	denied := health.Denied(h.Health, func(routing, url string) bool {
-		return slices.ContainsFunc(a.targets, func(t routed) bool { return t.routing == routing && t.URL == url })
-	})
-	cause, sameCause := h.Health.LastError, true
-	if h.State == ownership.Available && len(denied)+len(proxy.DeniedRoutings) > 0 {
-		cause = a.exclusionText(h.Health)
-		sameCause = cause == proxy.LastError
+	f := a.finding(h)
+	f.EgressIP, f.AtMs = egressIP, now
+	sameCause := true
+	if h.State == ownership.Available && (len(f.Denied)+len(f.DeniedSites) > 0 || restricted(proxy)) {
+		f.LastError = a.exclusionText(h.Health)
+		sameCause = f.LastError == proxy.LastError
 	}
-	if h.State == proxy.State && sameCause && equalStrings(denied, proxy.DeniedRoutings) && (egressIP == "" || egressIP == proxy.EgressIp) || h.State == ownership.New {
+	sameSites := slices.Equal(f.DeniedSites, proxy.DeniedSites) && f.ReachesNoSite == proxy.ReachesNoSite
+	sameUse := h.State == proxy.State && equalStrings(f.Denied, proxy.DeniedRoutings) && sameSites
+	sameExit := egressIP == "" || egressIP == proxy.EgressIp
+	if unchanged := sameUse && sameCause && sameExit; unchanged || h.State == ownership.New {
 		return nil
 	}
-	return p.Find(tx, proxy.Id, ownership.Finding{State: h.State, EgressIP: egressIP, LastError: cause, Denied: denied, AtMs: now})
+	return p.Find(tx, proxy.Id, f)
 }
 
 // siblings are the other checks of a proxy that matter once its state is another one:

@@ -2,6 +2,7 @@ package pool
 
 import (
 	"context"
+	"slices"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -88,7 +89,7 @@ func (p *Pool) Find(tx store.Tx, id string, f ownership.Finding) error {
 		return err
 	}
 	// Its owner sees the state and what is denied, and none of the rest.
-	if old.State == proxy.State && equalStrings(old.DeniedRoutings, proxy.DeniedRoutings) {
+	if old.State == proxy.State && equalStrings(old.DeniedRoutings, proxy.DeniedRoutings) && slices.Equal(old.DeniedSites, proxy.DeniedSites) {
 		return nil
 	}
 	return touch(tx, proxy.Owner)

@@ -292,7 +292,7 @@ func (x *extraction) search(tx store.Tx, u *poolconfig.Upstream, now time.Time, 
 			if !matches(s) || slices.Contains(s.DeniedRoutings, x.req.Routing) {
 				continue
 			}
-			if n := avoided.Bans(s.Id, x.req.Routing); n > 0 {
+			if n := avoided.Bans(s.Id, x.req.Routing) + len(s.DeniedSites); n > 0 {
 				x.banned = append(x.banned, bannedProxy{u, s, n})
 				continue
 			}

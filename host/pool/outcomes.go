@@ -169,7 +169,8 @@ func ejectionReason(worker string, o *controlplanev1.Outcome) string {
 // logStateChange is called with committed records, whichever host wrote them.
 func (p *Pool) logStateChange(old, next *statev1.ProxyState) {
 	if old.State == next.State {
-		if next.State == ownership.Available && old.LastError != next.LastError && len(old.DeniedRoutings)+len(next.DeniedRoutings) > 0 {
+		affected := restricted(old) || restricted(next)
+		if next.State == ownership.Available && old.LastError != next.LastError && affected {
 			p.log.Info("proxy exclusions changed", "proxy", next.Id, "upstream", next.Upstream, "address", address(next), "reason", cmp.Or(next.LastError, "no longer excluded"))
 		}
 		return
@@ -180,7 +181,7 @@ func (p *Pool) logStateChange(old, next *statev1.ProxyState) {
 	}
 	args := []any{"proxy", next.Id, "upstream", next.Upstream, "address", address(next),
 		"from", strings.TrimPrefix(old.State.String(), "STATE_"), "to", strings.TrimPrefix(next.State.String(), "STATE_")}
-	if next.LastError != "" && (next.State != ownership.Available || len(next.DeniedRoutings) > 0) {
+	if next.LastError != "" && (next.State != ownership.Available || restricted(next)) {
 		args = append(args, "reason", next.LastError)
 	}
 	log("proxy state changed", args...)

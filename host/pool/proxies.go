@@ -30,6 +30,7 @@ func message(s *statev1.ProxyState, u *poolconfig.Upstream, credentialVersion ui
 		ProxyId: s.Id, Upstream: s.Upstream, Protocol: protocolOf(s), Host: s.Host, Port: s.Port, SecretRef: s.SecretRef, CredentialVersion: credentialVersion,
 		ExpiresAt: timestamppb.New(time.UnixMilli(s.ExpiresMs)), UsableUntil: timestamppb.New(time.UnixMilli(s.UsableMs)),
 		AssignmentEpoch: s.AssignmentEpoch, Health: ownership.Health(s.State), DeniedRoutings: s.DeniedRoutings, Capacity: 1, ProtocolHint: s.ProtocolHint,
+		DeniedSites: s.DeniedSites,
 	}
 	if u != nil {
 		m.Capacity, m.Labels = u.CapacityPerProxy, mergeLabels(u.Labels, s.Labels)
@@ -244,7 +245,7 @@ func status(tx store.ReadTx, have *published, s *statev1.ProxyState, c *crew, av
 	if s.State != ownership.Expired || s.LastError == "" { // otherwise, why it was removed
 		out.LastError = h.LastError
 	}
-	if s.State == ownership.Available && len(s.DeniedRoutings) > 0 {
+	if s.State == ownership.Available && len(s.DeniedRoutings)+len(s.DeniedSites) > 0 {
 		out.LastError = cmp.Or(s.LastError, "excluded from routing "+strings.Join(s.DeniedRoutings, ", ")+" until its URL check passes")
 	}
 	if c != nil {
@@ -326,12 +327,16 @@ func (p *Pool) Availability(ctx context.Context) (*controlplanev1.GetAvailabilit
 			out := &controlplanev1.UpstreamAvailability{Upstream: name, ByState: map[string]uint32{}, Brake: brakes[i], Source: sources[name]}
 			out.Shared = have != nil && have.shared[name]
 			out.Excluded, out.Alarms = map[string]uint32{}, p.checkAlarms(name)
+			out.DeniedBySite = map[string]uint32{}
 			byState := map[controlplanev1.ProxyStatus_State]uint32{}
 			for _, s := range proxies[name] {
 				byState[s.State]++
 				if s.State == ownership.Available {
 					for _, routing := range s.DeniedRoutings {
 						out.Excluded[routing]++
+					}
+					for _, site := range s.DeniedSites {
+						out.DeniedBySite[site]++
 					}
 				}
 				if ownership.Free(s) && now < s.UsableMs && !out.Shared {

@@ -109,6 +109,9 @@ func loadWants(tx store.ReadTx, names []string, now int64) (wants []*want, err e
 }
 
 func (w *want) fits(p *statev1.ProxyState) bool {
+	if p.ReachesNoSite {
+		return false
+	}
 	return p.State == ownership.Available && !deferred(p) && p.UsableMs > w.now+w.MinRemainingMs && !slices.Contains(p.DeniedRoutings, w.Routing) &&
 		(w.Protocol == controlplanev1.Proxy_PROTOCOL_UNSPECIFIED || w.Protocol == protocolOf(p))
 }

@@ -65,12 +65,7 @@ func avoidances(have *published, s *statev1.ProxyState, h *statev1.ProxyHealth, 
 	if !ok {
 		return all
 	}
-	for _, d := range have.admissionOf(u).exclusions(h) {
-		all = append(all, &controlplanev1.Avoidance{
-			Kind: controlplanev1.Avoidance_KIND_URL_CHECK, Routing: d.Routing, Url: publicURL(d.Url), Reason: cmp.Or(d.Reason, "not passed yet"),
-		})
-	}
-	return all
+	return append(all, have.admissionOf(u).avoidances(h)...)
 }
 
 // countBans sets the number of an upstream's available proxies that are banned.

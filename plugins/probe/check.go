@@ -75,6 +75,9 @@ func check(req *pluginv1.CheckRequest, r *pluginv1.CheckReply, took time.Duratio
 	if o.Result == success && req.GetProxy().GetProtocolHint() {
 		o.Protocol = r.GetProtocol()
 	}
+	if o.Result == failure && req.GetLevel() != basic {
+		o.SiteFailure = r.GetSiteFailure()
+	}
 	return o, nil
 }
 

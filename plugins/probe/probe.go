@@ -57,13 +57,14 @@ func New(caller Caller) *Facade { return &Facade{caller: caller} }
 
 // An Observation is what one check saw.
 type Observation struct {
-	Result     controlplanev1.HealthObservation_Result // SUCCESS, FAILURE or INCONCLUSIVE, never UNSPECIFIED
-	Latency    time.Duration                           // 0 to timeout + Slack; set with SUCCESS and FAILURE
-	ErrorClass controlplanev1.ErrorClass               // always set with FAILURE, never with SUCCESS
-	Detail     string                                  // one line for people, never empty when inconclusive by an error
-	EgressIP   netip.Addr                              // of an EGRESS check; the zero Addr without one
-	Status     uint32                                  // HTTP status of the target, 100 to 599; 0 without one
-	Protocol   controlplanev1.Proxy_Protocol           // detected by a successful check of a proxy with protocol_hint; else 0
+	Result      controlplanev1.HealthObservation_Result // SUCCESS, FAILURE or INCONCLUSIVE, never UNSPECIFIED
+	Latency     time.Duration                           // 0 to timeout + Slack; set with SUCCESS and FAILURE
+	ErrorClass  controlplanev1.ErrorClass               // always set with FAILURE, never with SUCCESS
+	Detail      string                                  // one line for people, never empty when inconclusive by an error
+	EgressIP    netip.Addr                              // of an EGRESS check; the zero Addr without one
+	Status      uint32                                  // HTTP status of the target, 100 to 599; 0 without one
+	Protocol    controlplanev1.Proxy_Protocol           // detected by a successful check of a proxy with protocol_hint; else 0
+	SiteFailure controlplanev1.SiteFailure              // of a failed EGRESS or TARGET check; else 0
 
 	// Which plugin checked.
 	Plugin  string

@@ -94,7 +94,7 @@ func (k *check) detect(ctx context.Context, req *pluginv1.CheckRequest) *pluginv
 // try runs a copy of the check with a protocol that may be wrong.
 func (k check) try(ctx context.Context, req *pluginv1.CheckRequest, protocol controlplanev1.Proxy_Protocol) attempt {
 	hinted := k.via.Protocol == protocol
-	k.via.Protocol = protocol
+	k.via.Protocol, k.guessed = protocol, !hinted
 	r := k.requirePlaintext(ctx)
 	if r == nil {
 		r = k.run(ctx, req)

@@ -103,9 +103,9 @@ func (k *check) run(ctx context.Context, req *pluginv1.CheckRequest) *pluginv1.C
 	case controlplanev1.CheckLevel_CHECK_LEVEL_BASIC:
 		return k.basic(ctx)
 	case controlplanev1.CheckLevel_CHECK_LEVEL_EGRESS:
-		return k.egress(ctx, req)
+		return k.checkURL(ctx, req, k.egress)
 	case controlplanev1.CheckLevel_CHECK_LEVEL_TARGET:
-		return k.target(ctx, req)
+		return k.checkURL(ctx, req, k.target)
 	}
 	return reach.Unclear(0, "unsupported check level %s", req.GetLevel())
 }
@@ -113,9 +113,10 @@ func (k *check) run(ctx context.Context, req *pluginv1.CheckRequest) *pluginv1.C
 // check is one check of one proxy.
 type check struct {
 	Config
-	policy reach.Policy
-	via    upstream.Proxy
-	dialer upstream.Dialer
+	policy  reach.Policy
+	via     upstream.Proxy
+	dialer  upstream.Dialer
+	guessed bool // the protocol, so a failure shows nothing about the site
 }
 
 const established = "tunnel established"
@@ -145,7 +146,7 @@ func (k *check) basic(ctx context.Context) *pluginv1.CheckReply {
 		return reach.Good(0, fmt.Sprintf("the proxy accepts requests; %s", e.Err))
 	case e != nil && e.Class == controlplanev1.ErrorClass_ERROR_CLASS_RESET && k.BasicTarget == "" && k.via.Absolute():
 		// Some proxies close the connection if a CONNECT host is unknown, but report that for a GET.
-		_, bad := k.get(ctx, &pluginv1.CheckRequest{Url: "http://" + to.Name + "/"})
+		_, bad := k.get(ctx, &pluginv1.CheckRequest{Url: "http://" + to.Name + "/"}, new(progress))
 		if status := bad.GetStatus(); status == http.StatusNotFound || status >= 500 {
 			return reach.Good(0, fmt.Sprintf("the proxy accepts requests; it returned %d for an unknown host", status))
 		}
@@ -185,5 +186,9 @@ func failed(ctx context.Context, err error) *pluginv1.CheckReply {
 	case ctx.Err() != nil:
 		return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT, "%s", e)
 	}
-	return reach.Bad(e.Class, "%s", e)
+	bad := reach.Bad(e.Class, "%s", e)
+	if e.Target {
+		bad.SiteFailure = siteUnreachable
+	}
+	return bad
 }

@@ -28,8 +28,8 @@ const maxInformational = 5 // 1xx answers before the one that counts
 const bodyPrefix = 512
 
 // egress asks for a URL that answers with the address that it sees.
-func (k *check) egress(ctx context.Context, req *pluginv1.CheckRequest) *pluginv1.CheckReply {
-	answer, bad := k.get(ctx, req)
+func (k *check) egress(ctx context.Context, req *pluginv1.CheckRequest, reached *progress) *pluginv1.CheckReply {
+	answer, bad := k.get(ctx, req, reached)
 	if bad != nil {
 		return bad
 	}
@@ -38,6 +38,7 @@ func (k *check) egress(ctx context.Context, req *pluginv1.CheckRequest) *pluginv
 		if answer.cut != nil {
 			return failed(ctx, answer.cut)
 		}
+		*reached = badContent
 		r := reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL, "the response has no address: expected a plain IP address or JSON with a field such as ip, origin, query or address")
 		r.Status = uint32(answer.status)
 		return r
@@ -49,12 +50,15 @@ func (k *check) egress(ctx context.Context, req *pluginv1.CheckRequest) *pluginv
 
 // target asks for a URL of a routing. Its status decides, and no redirect is followed: it
 // is the answer.
-func (k *check) target(ctx context.Context, req *pluginv1.CheckRequest) *pluginv1.CheckReply {
-	answer, bad := k.get(ctx, req)
+func (k *check) target(ctx context.Context, req *pluginv1.CheckRequest, reached *progress) *pluginv1.CheckReply {
+	answer, bad := k.get(ctx, req, reached)
 	if bad != nil {
 		return bad
 	}
 	if !bytes.Contains(answer.body, []byte(k.ExpectBody)) || k.ExpectBody == "" && answer.cut != nil {
+		if k.ExpectBody != "" {
+			*reached = badContent
+		}
 		if answer.cut != nil {
 			return failed(ctx, answer.cut)
 		}
@@ -74,7 +78,7 @@ type answer struct {
 
 // get asks for the request's URL through the proxy. bad is not nil when there is no
 // answer with a good status.
-func (k *check) get(ctx context.Context, req *pluginv1.CheckRequest) (a answer, bad *pluginv1.CheckReply) {
+func (k *check) get(ctx context.Context, req *pluginv1.CheckRequest, reached *progress) (a answer, bad *pluginv1.CheckReply) {
 	u, to, err := parseURL(req.GetUrl())
 	if err != nil {
 		return a, reach.Unclear(0, "url: %s", err)
@@ -92,12 +96,18 @@ func (k *check) get(ctx context.Context, req *pluginv1.CheckRequest) (a answer, 
 	if err != nil {
 		return a, failed(ctx, err)
 	}
+	if !absolute {
+		*reached = atSite
+	}
 	defer func() { _ = conn.Close() }()
 	defer follow(ctx, conn)()
 	conn = reach.Bound(conn)
 	if u.Scheme == "https" {
 		secured := tls.Client(conn, k.TLS.Client(to.String()))
 		if err := secured.HandshakeContext(ctx); err != nil {
+			if _, invalid := errors.AsType[*tls.CertificateVerificationError](err); invalid {
+				*reached = badContent
+			}
 			return a, failed(ctx, fmt.Errorf("TLS to the target: %w", err))
 		}
 		conn = secured
@@ -110,7 +120,7 @@ func (k *check) get(ctx context.Context, req *pluginv1.CheckRequest) (a answer, 
 	if bad := judge(resp, req, absolute); bad != nil {
 		return a, bad
 	}
-	a.status = resp.StatusCode
+	a.status, *reached = resp.StatusCode, atSite
 	limit := int64(bodyPrefix)
 	if req.GetLevel() == controlplanev1.CheckLevel_CHECK_LEVEL_EGRESS || k.ExpectBody != "" {
 		limit = reach.MaxBytes
@@ -138,6 +148,12 @@ func judge(resp *http.Response, req *pluginv1.CheckRequest, absolute bool) *plug
 	bad := reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_TARGET_STATUS, "the target returned %d", code)
 	if code >= 100 && code <= 599 {
 		bad.Status = uint32(code)
+	}
+	switch {
+	case code >= http.StatusInternalServerError:
+		bad.SiteFailure = siteUnreachable
+	case !absolute || code != http.StatusUnauthorized: // which some proxies send for a wrong login
+		bad.SiteFailure = siteRefused
 	}
 	return bad
 }

@@ -7,8 +7,9 @@
 //	                        └─ 2 good of BASIC and EGRESS, where enabled ────┘
 //
 // Inconclusive and outdated results, and failures that host/healthcheck does not confirm, leave the
-// state unchanged. A TARGET failure denies only its routing. Real traffic changes the state
-// through [Eject] and [Restore].
+// state unchanged. A TARGET failure denies only its routing. host/pool passes on no failure of
+// a URL's site, because one site shows nothing about the others: that takes real traffic, which
+// changes the state through [Eject] and [Restore].
 package health
 
 import (
@@ -39,13 +40,17 @@ type Proxy struct {
 
 // Seen is one observation of a proxy.
 type Seen struct {
-	Level        controlplanev1.CheckLevel
-	Routing, URL string // TARGET
+	Level   controlplanev1.CheckLevel
+	Routing string // TARGET
+	URL     string // EGRESS, TARGET
 
 	Counts   bool                 // it is conclusive, and nothing newer is known of its task
 	Good     bool                 // it succeeded
 	Run      *statev1.CheckHealth // of its task, with it
 	Believed bool                 // its run of failures may make the proxy worse
+
+	Site    controlplanev1.SiteFailure // set if only the URL's site failed
+	Altered bool                       // the body or the certificate was wrong
 
 	AtMs   int64
 	Reason string // for people
@@ -110,7 +115,7 @@ func good(r healthcheck.Rules, enabled []controlplanev1.CheckLevel, p *Proxy, s 
 			return
 		}
 	}
-	p.State, p.Health.EjectedUntilMs = ownership.Available, 0
+	p.State, p.Health.EjectedUntilMs, p.Health.FailedTraffic = ownership.Available, 0, false
 	if s.Level == Basic {
 		p.Health.LastError = ""
 	}
@@ -165,17 +170,6 @@ func Bad(p Proxy, s Seen) bool {
 		return p.State == ownership.Suspect || p.State == ownership.Unhealthy
 	}
 	return slices.ContainsFunc(p.Health.GetDenied(), func(d *statev1.DeniedTarget) bool { return d.Routing == s.Routing && d.Url == s.URL })
-}
-
-// Denied are the routings that a proxy may not be used for, sorted: of what is still
-// checked.
-func Denied(h *statev1.ProxyHealth, asked func(routing, url string) bool) (routings []string) {
-	for _, d := range h.GetDenied() {
-		if asked(d.Routing, d.Url) && !slices.Contains(routings, d.Routing) {
-			routings = append(routings, d.Routing)
-		}
-	}
-	return routings
 }
 
 // Wait is how long the next check of a task is away, before jitter. r has the task's own

@@ -84,6 +84,7 @@ func Eject(p Proxy, nowMs int64, o *controlplanev1.Outcome, reason string) Proxy
 	var hold time.Duration
 	if o.Stage != controlplanev1.Outcome_STAGE_DIAL {
 		hold = min(time.Duration(o.EjectedMs)*time.Millisecond, maxEjection) + trialWindow
+		next.Health.FailedTraffic = o.ErrorClass != controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH
 	}
 	next.Health.EjectedUntilMs = max(next.Health.EjectedUntilMs, nowMs+hold.Milliseconds())
 	next.Health.LastError = reason
@@ -97,6 +98,7 @@ func Restore(p Proxy, nowMs int64) Proxy {
 		return p
 	}
 	p.Health = proto.CloneOf(p.Health)
+	p.Health.FailedTraffic = false
 	p.Health.EjectedUntilMs = nowMs // cleared by the next successful check
 	if p.State == ownership.Suspect {
 		p.State, p.Health.LastError = ownership.Available, ""

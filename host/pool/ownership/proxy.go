@@ -40,9 +40,9 @@ func Assign(p *statev1.ProxyState, worker string, now int64) bool {
 }
 
 // Extract gives a free proxy away for good, if it is usable until then at least, and
-// reports whether it did.
+// reports whether it did. It keeps one whose exit may be down.
 func Extract(p *statev1.ProxyState, extraction string, until int64) bool {
-	if !Free(p) || p.UsableMs < until {
+	if !Free(p) || p.ReachesNoSite || p.UsableMs < until {
 		return false
 	}
 	p.State, p.ExtractionId = Extracted, extraction
@@ -73,6 +73,7 @@ func Expire(p *statev1.ProxyState, epoch uint64, now int64) {
 // the caller must drain an owned proxy.
 func Disable(p *statev1.ProxyState) {
 	p.State, p.UnhealthyMs, p.LastError, p.DeniedRoutings = Disabled, 0, "", nil
+	p.DeniedSites, p.ReachesNoSite = nil, false
 	if p.Holder != "" {
 		p.Owner, p.Holder, p.HeldEpoch = p.Holder, "", 0
 	}
@@ -88,6 +89,7 @@ func Refresh(p *statev1.ProxyState, expires, usable int64) (owesDrain bool) {
 		return false
 	case Expired:
 		p.State, p.UnhealthyMs, p.LastError, p.DeniedRoutings = New, 0, "", nil
+		p.DeniedSites, p.ReachesNoSite = nil, false
 		p.ExpiresMs, p.UsableMs = expires, usable
 		if p.Holder != "" {
 			p.Owner, p.Holder, p.HeldEpoch = p.Holder, "", 0
@@ -106,6 +108,9 @@ type Finding struct {
 	LastError string
 	Denied    []string // routings that may not use it
 	AtMs      int64
+
+	DeniedSites   []string // host names that it is not used for
+	ReachesNoSite bool
 }
 
 // Find takes a finding over, and reports whether it says anything of this proxy: one
@@ -126,6 +131,7 @@ func Find(p *statev1.ProxyState, f Finding) bool {
 		return false
 	}
 	p.State, p.LastError, p.DeniedRoutings, p.CheckedMs = f.State, f.LastError, f.Denied, f.AtMs
+	p.DeniedSites, p.ReachesNoSite = f.DeniedSites, f.ReachesNoSite
 	if f.EgressIP != "" {
 		p.EgressIp = f.EgressIP
 	}

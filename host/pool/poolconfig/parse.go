@@ -237,9 +237,7 @@ func (p *parser) routing(v strict.Value, taken map[string]bool) Routing {
 		"targetPolicy": func(v strict.Value) { r.TargetPolicy = p.targetPolicy(v) },
 		"ban":          func(v strict.Value) { r.Ban = ban(v) },
 		"perSite":      func(v strict.Value) { r.PerSite = rate(v) },
-		"check": func(v strict.Value) {
-			v.Fields(strict.Fields{"targets": func(v strict.Value) { r.Targets = targets(v) }})
-		},
+		"check":        func(v strict.Value) { r.Targets = routingCheck(v) },
 	}, "name", "upstreams")
 	r.StrategySet = r.Strategy != ""
 	r.SetUpstreams(r.Upstreams)
@@ -328,38 +326,6 @@ func (p *parser) targetPolicy(v strict.Value) (t TargetPolicy) {
 		"allowPrivate": func(v strict.Value) { v.Bool(&t.AllowPrivate) },
 	})
 	return t
-}
-
-const maxExpectBody = 1 << 10
-
-func targets(v strict.Value) (all []Target) {
-	seen := map[string]bool{}
-	v.Items(MaxTargets, func(_ int, v strict.Value) {
-		t := Target{Interval: DefaultTargetEvery}
-		v.Fields(strict.Fields{
-			"url": func(v strict.Value) {
-				v.String(&t.URL, func(s string) error {
-					if seen[s] {
-						return fmt.Errorf("must be unique, got %s twice", limits.Quote(s))
-					}
-					seen[s] = true
-					return webURL(s)
-				})
-			},
-			"expectStatus": func(v strict.Value) { t.ExpectStatus = numbers(v, MaxStatuses, 100, 599) },
-			"expectBody":   func(v strict.Value) { v.String(&t.ExpectBody, bodyText) },
-			"interval":     func(v strict.Value) { v.Duration(&t.Interval, Least, Most) },
-		}, "url")
-		all = append(all, t)
-	})
-	return all
-}
-
-func bodyText(s string) error {
-	if len(s) == 0 || len(s) > maxExpectBody {
-		return fmt.Errorf("must be 1 to %d bytes, got %d", maxExpectBody, len(s))
-	}
-	return nil
 }
 
 func (p *parser) allocation(v strict.Value) {

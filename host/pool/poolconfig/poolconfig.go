@@ -217,6 +217,7 @@ type Target struct {
 	ExpectStatus []uint32 // empty = 200 to 399
 	ExpectBody   string   // text that the response must contain; empty = any
 	Interval     time.Duration
+	SiteOnly     bool // it is check.url: after admission, a failure of its site costs only that site
 }
 
 // Allocation is how long what workers are given holds.

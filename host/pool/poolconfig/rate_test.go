@@ -29,7 +29,10 @@ func TestRates(t *testing.T) {
 }
 
 func TestRoutingSettingsSurviveRendering(t *testing.T) {
-	for _, setting := range []string{"", "perSite: 5/20s", "ban: {statuses: [302, 403]}", "ban: {duration: 1m}", "strategy: round-robin"} {
+	for _, setting := range []string{
+		"", "perSite: 5/20s", "ban: {statuses: [302, 403]}", "ban: {duration: 1m}", "strategy: round-robin",
+		"check: {url: 'http://a/', expectBody: x, expectStatus: [204], interval: 5s}", "check: {url: 'http://a/', targets: [{url: 'http://b/'}]}",
+	} {
 		c, err := Parse("f", oneRouting+setting)
 		if err != nil {
 			t.Fatal(err)

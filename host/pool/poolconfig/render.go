@@ -152,7 +152,11 @@ type policyDoc struct {
 }
 
 type targetsDoc struct {
-	Targets []targetDoc `yaml:"targets"`
+	URL          string      `yaml:"url,omitempty"`
+	ExpectStatus []uint32    `yaml:"expectStatus,omitempty"`
+	ExpectBody   string      `yaml:"expectBody,omitempty"`
+	Interval     string      `yaml:"interval,omitempty"`
+	Targets      []targetDoc `yaml:"targets,omitempty"`
 }
 
 type targetDoc struct {
@@ -248,7 +252,12 @@ func routingDocOf(r Routing) routingDoc {
 	if len(r.Targets) > 0 {
 		d.Check = &targetsDoc{}
 		for _, t := range r.Targets {
-			d.Check.Targets = append(d.Check.Targets, targetDoc{t.URL, t.ExpectStatus, t.ExpectBody, unless(t.Interval, DefaultTargetEvery)})
+			every := unless(t.Interval, DefaultTargetEvery)
+			if t.SiteOnly {
+				d.Check = &targetsDoc{t.URL, t.ExpectStatus, t.ExpectBody, every, d.Check.Targets}
+			} else {
+				d.Check.Targets = append(d.Check.Targets, targetDoc{t.URL, t.ExpectStatus, t.ExpectBody, every})
+			}
 		}
 	}
 	return d

@@ -91,7 +91,7 @@ func (s *Setup) resolver() *secret.Resolver {
 	})
 }
 
-// Check runs the check that would admit each proxy to a served pool, and calls found for
+// Check fetches Options.CheckURL, which must be set, through each proxy, and calls found for
 // those that pass. It stops early if ctx ends or found fails.
 func (s *Setup) Check(ctx context.Context, entries []proxylist.Entry, progress func(string), found func(Working) error) error {
 	check, err := s.checker()
@@ -161,17 +161,15 @@ func (s *Setup) checker() (func(context.Context, proxylist.Entry) checked, error
 	if err := cmp.Or(err, json.Unmarshal(text, &config), config.Check()); err != nil {
 		return nil, err
 	}
-	level, checkURL := controlplanev1.CheckLevel_CHECK_LEVEL_BASIC, ""
-	for _, t := range s.config.Routings[0].Targets {
-		level, checkURL, config.ExpectBody = controlplanev1.CheckLevel_CHECK_LEVEL_TARGET, t.URL, t.ExpectBody
-	}
+	page := s.config.Routings[0].Targets[0]
+	config.ExpectBody = page.ExpectBody
 	agent, _ := u.Check.ProbeConfig["user_agent"].(string)
 	return func(ctx context.Context, e proxylist.Entry) checked {
 		ctx, cancel := context.WithTimeout(proxycheck.WithUserAgent(ctx, agent), s.checkTimeout)
 		defer cancel()
 		login, began := cmp.Or(e.Credential, s.proxyLogin), time.Now()
 		reply := proxy.Probe{}.CheckWith(ctx, config, &pluginv1.CheckRequest{
-			Level: level, Url: checkURL, Timeout: durationpb.New(s.checkTimeout),
+			Level: controlplanev1.CheckLevel_CHECK_LEVEL_TARGET, Url: page.URL, Timeout: durationpb.New(s.checkTimeout),
 			Proxy:      &controlplanev1.Proxy{Protocol: e.Protocol, ProtocolHint: !e.Scheme, Host: e.Host, Port: uint32(e.Port)},
 			Credential: &controlplanev1.Credential{Username: login.Username(), Password: login.Password()},
 		})

@@ -141,7 +141,7 @@ func (s *Setup) configurePool(o Options) error {
 		upstream["secretRef"] = s.addSecret(s.proxyLogin.Username()+":"+s.proxyLogin.Password(), "USER:PASSWORD for the proxies")
 	}
 	if o.CheckURL != "" {
-		routing["check"] = mapping{"targets": []mapping{withoutZeros(mapping{"url": o.CheckURL, "expectBody": o.CheckBody, "interval": s.checkInterval})}}
+		routing["check"] = withoutZeros(mapping{"url": o.CheckURL, "expectBody": o.CheckBody, "interval": s.checkInterval})
 	} else if o.CheckBody != "" {
 		return errors.New("--check-body requires --check-url")
 	}
@@ -212,8 +212,8 @@ func flagError(err error) error {
 	for prefix, flag := range map[string]string{
 		"protocol": "--protocol", "capacityPerProxy": "--capacity", "source.url": "LIST", "source.path": "LIST",
 		"source.interval": "--interval", "source.template": "--template", "source.headers": "--header",
-		"ban.statuses": "--ban-status", "ban.duration": "--ban-duration", "targetPolicy": "--allow-ports", "check.targets[0].url": "--check-url",
-		"check.targets[0].expectBody": "--check-body", "check.targets[0].interval": "--check-interval", "strategy": "--strategy", "stickiness": "--rotate-every",
+		"ban.statuses": "--ban-status", "ban.duration": "--ban-duration", "targetPolicy": "--allow-ports", "check.url": "--check-url",
+		"check.expectBody": "--check-body", "check.interval": "--check-interval", "strategy": "--strategy", "stickiness": "--rotate-every",
 		"perSite": "--per-site",
 	} {
 		if strings.HasPrefix(key, prefix) {

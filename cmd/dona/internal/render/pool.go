@@ -150,6 +150,9 @@ func (s Style) Availability(upstreams []*controlplanev1.UpstreamAvailability) []
 		for _, routing := range slices.Sorted(maps.Keys(u.GetExcluded())) {
 			state += fmt.Sprintf(", %d excluded from %s", u.Excluded[routing], Clean(routing))
 		}
+		for _, site := range slices.Sorted(maps.Keys(u.GetDeniedBySite())) {
+			state += fmt.Sprintf(", %d not used for %s", u.DeniedBySite[site], Clean(site))
+		}
 		sources = append(sources, Source(u)...)
 		sources = append(sources, bannedLines(u)...)
 		for _, alarm := range u.GetAlarms() {

@@ -32,6 +32,9 @@ func avoidance(a *controlplanev1.Avoidance) string {
 	case controlplanev1.Avoidance_KIND_BAN:
 		return fmt.Sprintf("banned by %s until %s (%s)", a.GetSite(), stamp(a.GetUntil()), strings.Join(append([]string{a.GetReason()}, banScope(a)...), ", "))
 	case controlplanev1.Avoidance_KIND_URL_CHECK:
+		if a.GetSite() != "" {
+			return "until it passes " + a.GetUrl()
+		}
 		return fmt.Sprintf("routing %s checks %s", a.GetRouting(), a.GetUrl())
 	}
 	return fmt.Sprintf("ejected until %s (%s)", stamp(a.GetUntil()), a.GetReason())

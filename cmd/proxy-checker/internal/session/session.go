@@ -362,6 +362,7 @@ func (s *Session) check(ctx context.Context, t *controlplanev1.CheckTask) *contr
 		})
 		o.Result, o.ErrorClass, o.Detail, o.Status = seen.Result, seen.ErrorClass, seen.Detail, seen.Status
 		o.LatencyMs, o.EgressIp, o.Protocol = uint32(seen.Latency.Milliseconds()), "", seen.Protocol
+		o.SiteFailure = seen.SiteFailure
 		if seen.EgressIP.IsValid() {
 			o.EgressIp = seen.EgressIP.String()
 		}

@@ -21,21 +21,23 @@ export function banScope({ whole_routing, routing, client }: Avoidance) {
 function describe(a: Avoidance) {
   const what = {
     KIND_BAN: `Banned${a.site ? ` by ${a.site}` : ""} ${banScope(a)}`.trim(),
-    KIND_URL_CHECK: `Excluded from ${a.routing} by ${a.url}`,
+    KIND_URL_CHECK: a.site ? `Not used for ${a.site} (checked with ${a.url})` : `Excluded from ${a.routing} by ${a.url}`,
     KIND_EJECTION: "Ejected",
     KIND_UNSPECIFIED: "Avoided",
   }[a.kind ?? "KIND_UNSPECIFIED"];
-  const end = a.until ? until(a.until) : "until a check or trial request succeeds";
+  const success = a.kind === "KIND_URL_CHECK" ? "until it passes" : "until a check or trial request succeeds";
+  const end = a.until ? until(a.until) : success;
   return printable(`${what ?? "Avoided"} ${end}${a.reason ? `: ${a.reason}` : ""}`);
 }
 
 /** The state of an available proxy that some requests avoid. */
 export function AvoidedBadge({
-  proxy: { avoided = [], denied_routings },
+  proxy: { avoided = [], denied_routings, denied_sites },
 }: {
-  proxy: { avoided?: Avoidance[]; denied_routings?: string[] };
+  proxy: { avoided?: Avoidance[]; denied_routings?: string[]; denied_sites?: string[] };
 }) {
   if (avoided.some(({ kind }) => kind === "KIND_BAN")) return <Badge tone="warn">Banned</Badge>;
+  if (denied_sites && !denied_routings) return <Badge tone="warn">Not used for {denied_sites.join(", ")}</Badge>;
   return <Badge tone="warn">{denied_routings ? `Excluded from ${denied_routings.join(", ")}` : "Avoided"}</Badge>;
 }
 

@@ -191,10 +191,14 @@ function warnings(u: UpstreamAvailability): string[] {
     ([routing, n]) =>
       `${count(n)} of ${count(u.by_state?.AVAILABLE)} available proxies excluded from routing ${routing} by its URL check`,
   );
+  const denied = Object.entries(u.denied_by_site ?? {}).map(
+    ([site, n]) =>
+      `${count(n)} of ${count(u.by_state?.AVAILABLE)} available proxies not used for ${printable(site)}, whose URL check fails`,
+  );
   const sites = Object.entries(u.banned_by_site ?? {}).sort(([, a], [, b]) => b - a);
   const bySite = sites.map(([site, n]) => `${printable(site)} (${count(n)})`).join(", ");
   const banned = `${count(u.banned)} of ${count(u.by_state?.AVAILABLE)} available proxies banned${bySite && ` by ${bySite}`}`;
-  return [...(u.banned ? [banned] : []), ...excluded, ...(u.alarms ?? [])];
+  return [...(u.banned ? [banned] : []), ...excluded, ...denied, ...(u.alarms ?? [])];
 }
 
 export function Egress() {

@@ -75,6 +75,10 @@ func TestPoolCheck(t *testing.T) {
 		t.Errorf("JSON: %+v", result)
 	}
 
+	// A proxy that accepts every handshake and carries nothing does not pass.
+	s.Write("useless", systest.Serve(s, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) }))
+	s.MustPrint(1, "0 of 1 proxies passed", check+" useless")
+
 	// An interrupt keeps what was found.
 	s.Write("hanging", plain+"\n"+systest.Serve(s, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
 	p := s.Background("check", "%s hanging --json", check)

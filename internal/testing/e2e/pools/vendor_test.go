@@ -85,9 +85,9 @@ func TestPoolMessages(t *testing.T) {
 	s.Write("list", tiny)
 	_, _, listen, _ := s.servePool(systest.Serve(s, hello), "list")
 	for command, want := range map[string]string{
-		"echo https://" + tiny + " | dona pool check - --allow-private --proxy-timeout 1s": "list it as http://",
-		"echo no address | dona pool check -":                                              "set --template, such as",
-		"curl -s http://" + listen:                                                         "curl -x",
+		"echo https://" + tiny + " | dona pool check - --allow-private --proxy-timeout 1s --check-url https://127.0.0.1:1/": "list it as http://",
+		"echo no address | dona pool check - --check-url http://127.0.0.1:1/":                                               "set --template, such as",
+		"curl -s http://" + listen: "curl -x",
 	} {
 		if got := s.Sh("%s 2>&1 || true", command); !strings.Contains(got, want) {
 			t.Errorf("%s printed %q, want %q", command, got, want)

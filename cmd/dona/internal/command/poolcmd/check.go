@@ -18,16 +18,20 @@ import (
 func checkCommand(a *cliapp.App) *cobra.Command {
 	o := poolserve.Options{Capacity: 1}
 	cmd := &cobra.Command{
-		Use:     "check LIST",
+		Use:     "check LIST --check-url URL",
 		Short:   "Check a list once and print the working proxies",
 		Example: "  dona pool check proxies.txt --check-url https://example.com/ > working.txt",
 		Long: `LIST is a file, an HTTP(S) URL or "-" for stdin, with up to 100,000 lines. Working proxies
 go to stdout as URLs, with the credentials from the list, and progress goes to stderr. No
-host is required.
+host is required. A proxy works if it fetches --check-url.
 
 The exit code is 0 if a proxy works, 1 if none does, and 3 if the list is unreadable or empty.`,
 		Args: cliapp.Args("LIST"),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if o.CheckURL == "" {
+				return cliapp.Usagef("--check-url is required, because a proxy passes only if it carries a request; " +
+					"use a page of a site that you want to reach, as in --check-url https://example.com/")
+			}
 			o.List = args[0]
 			o.ConcurrencySet = cmd.Flags().Changed("concurrency")
 			if info, statErr := os.Stat(o.List); o.List == "-" || statErr == nil && info.Mode()&os.ModeNamedPipe != 0 {
@@ -43,9 +47,6 @@ The exit code is 0 if a proxy works, 1 if none does, and 3 if the list is unread
 			entries, err := setup.ReadList(cmd.Context(), progress)
 			if err != nil {
 				return cliapp.Configf("%v", err)
-			}
-			if o.CheckURL == "" {
-				progress("checking handshakes only; add --check-url to verify that the proxies carry traffic")
 			}
 			working := []poolserve.Working{}
 			err = setup.Check(cmd.Context(), entries, progress, func(w poolserve.Working) error {

@@ -1,0 +1,126 @@
+//go:build linux
+
+package pools
+
+import (
+	"fmt"
+	"maps"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/dodona-project/dodona/internal/testing/systest"
+)
+
+// loggingSite is a site with an address of its own that records the exits of requests for /page.
+type loggingSite struct {
+	address string
+	mu      sync.Mutex
+	exits   map[byte]bool // by the last byte of the address
+}
+
+func (s *sandbox) loggingSite(ip string, handle func(w http.ResponseWriter, exit byte)) *loggingSite {
+	l, err := net.Listen("tcp", ip+":0")
+	s.Must(err)
+	site := &loggingSite{address: l.Addr().String(), exits: map[byte]bool{}}
+	server := &httptest.Server{Listener: l, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		exit := netip.MustParseAddrPort(r.RemoteAddr).Addr().As4()[3]
+		if r.URL.Path == "/page" {
+			site.mu.Lock()
+			site.exits[exit] = true
+			site.mu.Unlock()
+		}
+		handle(w, exit)
+	})}}
+	server.Start()
+	s.Cleanup(server.Close)
+	return site
+}
+
+// exitsOf returns the exits that a site sees in 32 requests with these options for curl.
+func (s *sandbox) exitsOf(site *loggingSite, options string) []byte {
+	site.mu.Lock()
+	clear(site.exits)
+	site.mu.Unlock()
+	s.Sh("curl -s -o /dev/null -H 'Connection: close' %s 'http://%s/page?[1-32]' || true", options, site.address)
+	site.mu.Lock()
+	defer site.mu.Unlock()
+	return slices.Sorted(maps.Keys(site.exits))
+}
+
+// proxyWithExit starts a proxy whose connections to sites come from 127.0.1.exit.
+func (s *sandbox) proxyWithExit(exit byte) string {
+	port := s.Port()
+	s.Write(port+".conf", fmt.Sprintf("Listen 127.0.0.1\nPort %s\nBind 127.0.1.%d\nLogLevel Error\n", port, exit))
+	s.Background("tinyproxy"+port, "tinyproxy -d -c %s.conf", port)
+	systest.Until(s, "tinyproxy", func() bool { status, _ := systest.Get("http://127.0.0.1:" + port); return status != 0 })
+	return "127.0.0.1:" + port + "\n"
+}
+
+func TestCheckSiteCostsOtherSitesNoProxy(t *testing.T) {
+	t.Parallel()
+	for name, refuse := range map[string]func(http.ResponseWriter){
+		"403":   func(w http.ResponseWriter) { w.WriteHeader(http.StatusForbidden) },
+		"reset": func(http.ResponseWriter) { panic(http.ErrAbortHandler) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSandbox(t, "tinyproxy", "curl")
+			var refusedUpTo atomic.Int32
+			checked := s.loggingSite("127.0.2.1", func(w http.ResponseWriter, exit byte) {
+				if int32(exit) <= refusedUpTo.Load() {
+					refuse(w)
+				}
+			})
+			other := s.loggingSite("127.0.2.2", func(http.ResponseWriter, byte) {})
+			all := []byte{1, 2, 3, 4, 5, 6, 7, 8}
+			var list strings.Builder
+			for _, exit := range all {
+				list.WriteString(s.proxyWithExit(exit))
+			}
+			s.Write("list", list.String())
+			p := s.Background("serve", "dona pool serve list --listen 127.0.0.1:0 --socks-listen 127.0.0.1:0 --allow-private --check-interval 1s --check-url http://%s/", checked.address)
+			p.WaitForOutput("ready: http://")
+			m := poolReady.FindStringSubmatch(p.Output())
+			s.Export("DONA_HOST="+m[1], "DONA_IDENTITY="+m[2])
+			clients := []string{"-x " + m[3], "-p -x " + m[3], "-x socks5h://" + m[4]}
+			await := func(site *loggingSite, want []byte) {
+				t.Helper()
+				systest.Until(s, fmt.Sprint("exits ", want), func() bool { return slices.Equal(s.exitsOf(site, clients[0]), want) })
+			}
+			expect := func(site *loggingSite, want []byte) {
+				t.Helper()
+				for _, client := range clients {
+					if got := s.exitsOf(site, client); !slices.Equal(got, want) {
+						t.Errorf("with curl %s, %s saw the exits %v, want %v", client, site.address, got, want)
+					}
+				}
+			}
+			await(other, all)
+
+			refusedUpTo.Store(6)
+			s.UntilPrinted("6 not used for 127.0.2.1", "dona pool availability")
+			proxies := s.Sh("dona pool proxies")
+			t.Log(proxies, s.Sh("dona pool availability"), p.Output())
+			if strings.Count(proxies, "AVAILABLE") != 8 || strings.Count(proxies, "not used for 127.0.2.1") != 6 {
+				t.Errorf("dona pool proxies printed:\n%s", proxies)
+			}
+			expect(other, all)
+			await(checked, all[6:])
+			expect(checked, all[6:])
+
+			refusedUpTo.Store(8)
+			p.WaitForOutput("the URL fails through every proxy")
+			expect(other, all)
+
+			refusedUpTo.Store(0)
+			systest.Until(s, "no denied site", func() bool { return !strings.Contains(s.Sh("dona pool proxies"), "not used for") })
+			s.Sh("test $(dona pool proxies | grep -c AVAILABLE) = 8")
+		})
+	}
+}
