@@ -88,10 +88,11 @@ func TestCheckSiteCostsOtherSitesNoProxy(t *testing.T) {
 			p.WaitForOutput("ready: http://")
 			m := poolReady.FindStringSubmatch(p.Output())
 			s.Export("DONA_HOST="+m[1], "DONA_IDENTITY="+m[2])
-			clients := []string{"-x " + m[3], "-p -x " + m[3], "-x socks5h://" + m[4]}
+			tunnel := "-p -x " + m[3] // hides the statuses from the gateway, so only checks find a 403
+			clients := []string{"-x " + m[3], tunnel, "-x socks5h://" + m[4]}
 			await := func(site *loggingSite, want []byte) {
 				t.Helper()
-				systest.Until(s, fmt.Sprint("exits ", want), func() bool { return slices.Equal(s.exitsOf(site, clients[0]), want) })
+				systest.Until(s, fmt.Sprint("exits ", want), func() bool { return slices.Equal(s.exitsOf(site, tunnel), want) })
 			}
 			expect := func(site *loggingSite, want []byte) {
 				t.Helper()
@@ -106,7 +107,6 @@ func TestCheckSiteCostsOtherSitesNoProxy(t *testing.T) {
 			refusedUpTo.Store(6)
 			s.UntilPrinted("6 not used for 127.0.2.1", "dona pool availability")
 			proxies := s.Sh("dona pool proxies")
-			t.Log(proxies, s.Sh("dona pool availability"), p.Output())
 			if strings.Count(proxies, "AVAILABLE") != 8 || strings.Count(proxies, "not used for 127.0.2.1") != 6 {
 				t.Errorf("dona pool proxies printed:\n%s", proxies)
 			}
@@ -120,7 +120,9 @@ func TestCheckSiteCostsOtherSitesNoProxy(t *testing.T) {
 
 			refusedUpTo.Store(0)
 			systest.Until(s, "no denied site", func() bool { return !strings.Contains(s.Sh("dona pool proxies"), "not used for") })
-			s.Sh("test $(dona pool proxies | grep -c AVAILABLE) = 8")
+			if name == "403" { // the gateway's own suspensions for resets outlast the check's
+				await(checked, all)
+			}
 		})
 	}
 }
