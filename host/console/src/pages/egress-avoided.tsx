@@ -21,7 +21,9 @@ export function banScope({ whole_routing, routing, client }: Avoidance) {
 function describe(a: Avoidance) {
   const what = {
     KIND_BAN: `Banned${a.site ? ` by ${a.site}` : ""} ${banScope(a)}`.trim(),
-    KIND_URL_CHECK: a.site ? `Not used for ${a.site} (checked with ${a.url})` : `Excluded from ${a.routing} by ${a.url}`,
+    KIND_URL_CHECK: a.site
+      ? `Not used for ${a.site} (checked with ${a.url})`
+      : `Excluded from ${a.routing} by ${a.url}`,
     KIND_EJECTION: "Ejected",
     KIND_UNSPECIFIED: "Avoided",
   }[a.kind ?? "KIND_UNSPECIFIED"];
