@@ -83,7 +83,7 @@ func TestPrintedConfigIsEquivalent(t *testing.T) {
 		"check URL":      {args: `list --check-url http://$SITE/ --check-body "$TEXT" --check-user-agent 'A "b" $c' --check-interval 7s --concurrency 9`},
 		"rotation":       {args: "list --strategy peak-ewma --strategy-config '{choices: 3}' --rotate-every 5m --no-reuse --interval 3s"},
 		"listeners":      {args: "list --socks-listen 127.0.0.1:0 --admin-listen 127.0.0.1:0 --access-log access.log --allow-anonymous"},
-		"connections":    {args: "list --protocol https --proxy-ca ca.pem --proxy-timeout 20s --check-target $SITE --template host:port"},
+		"connections":    {args: "list --protocol socks5 --proxy-ca ca.pem --proxy-timeout 20s --check-target $SITE --template host:port"},
 		"secrets": {
 			args:    "http://$SITE/list --header 'X-Key: a b' --proxy-auth u:p --auth al:pw --source '{mode: accumulate}'",
 			secrets: "PROXY_POOL_SECRET_1='a b' PROXY_POOL_SECRET_2=u:p CLIENT_PASSWORD=pw",
