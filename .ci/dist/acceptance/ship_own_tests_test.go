@@ -52,6 +52,6 @@ func (m *machine) checkOwnTests(t *testing.T, build func(version string) string)
 
 	m.exits(t, 0, "echo OWN=1 | dona ship web --env-file -", "keep the --test command of")
 	m.prints(t, "6\n", "ls /var/lib/web/test-reports/web | wc -l")
-	m.exits(t, 0, "dona ship web "+build("good2"), "released without tests")
+	omits(t, m.exits(t, 0, "dona ship web "+build("good2"), "released without tests"), "DONA_RUN_TEST")
 	m.prints(t, "6\n", "ls /var/lib/web/test-reports/web | wc -l")
 }

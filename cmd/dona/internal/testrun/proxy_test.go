@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"golang.org/x/net/websocket"
 )
 
 // shop names its public URL in its cookie, its redirect and its body.
@@ -82,5 +84,22 @@ func TestProxyStopsRedirectsIfTheSiteIsUnknown(t *testing.T) {
 	defer resp.Body.Close()
 	if failure := p.close().failure; resp.StatusCode != http.StatusBadGateway || !strings.Contains(fmt.Sprint(failure), "redirects to shop.test") {
 		t.Errorf("got status %d and %v", resp.StatusCode, failure)
+	}
+}
+
+func TestWebSocketEndsWithItsRun(t *testing.T) {
+	echo := websocket.Handler(func(conn *websocket.Conn) { _, _ = io.Copy(conn, conn) })
+	p, err := startProxy(t.Context(), serve(t, "v2", echo.ServeHTTP), Target{}, newSecrets(nil, "", nil))
+	must(t, err)
+	defer p.stop()
+	conn, err := websocket.Dial("ws://"+p.url.Host, "", p.url.String())
+	must(t, err)
+	defer conn.Close()
+	var got string
+	must(t, websocket.Message.Send(conn, "hello"))
+	must(t, websocket.Message.Receive(conn, &got))
+	p.close()
+	if err := websocket.Message.Receive(conn, new(string)); got != "hello" || err == nil {
+		t.Errorf("got %q, and then %v", got, err)
 	}
 }

@@ -66,6 +66,7 @@ func TestCompare(t *testing.T) {
 		t.Errorf("the report lacks the test or its message:\n%s", report)
 	}
 	s.MustPrint(0, "accepted  cart > has the total", compare+test+" --accept '"+result.Accept[0]+"'")
+	s.MustPrint(0, "1 accepted", compare+test+" --accept check:tests:cart")
 	s.MustPrint(1, "wrote no report for the old version", compare+" --test ': {url} {report}'")
 	s.MustPrint(2, "must contain {url}", compare+" --test 'node --test'")
 }

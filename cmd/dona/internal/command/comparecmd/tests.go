@@ -41,7 +41,11 @@ func testEntry(name string) string { return classify.Own(releasetests.CheckName,
 
 // checkTest also moves the accepted tests out of the rehearsal's list.
 func (o *options) checkTest(isSet bool) error {
-	o.acceptedTests = slices.DeleteFunc(slices.Clone(o.accepted), func(entry string) bool { return !isTestEntry(entry) })
+	for _, entry := range o.accepted {
+		if isTestEntry(entry) {
+			o.acceptedTests = append(o.acceptedTests, classify.Canonical(entry))
+		}
+	}
 	o.accepted = slices.DeleteFunc(o.accepted, isTestEntry)
 	if !isSet && len(o.acceptedTests) > 0 {
 		return cliapp.Usagef("--accept %s requires --test", testEntry("NAME"))

@@ -37,6 +37,7 @@ func lostVariables(dir fs.FS, service, stable, canary string) (names []string) {
 	if errors.Join(sharedErr, oldErr, nextErr) != nil {
 		return nil
 	}
+	delete(old.variables, envflags.Test) // it belongs to one version's content
 	// An older file was copied from an earlier version, as when two releases overlap.
 	outdated := next.modified.Before(old.modified)
 	for name, want := range old.variables {
