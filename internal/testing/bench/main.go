@@ -87,6 +87,7 @@ var jobs = append([]job{
 	{"gateway", "proxy-gateway vs. other forward proxies, using the same upstream proxies", gatewayJob, true},
 	{"gateways", "CPU per keep-alive request with one and with four gateways on one host", gatewaysJob, false},
 	{"crawl", "a gateway's memory and metric series in a crawl of a million sites", crawlJob, false},
+	{"refusals", "a crawl of ten sites, of which three ban exits and three limit their rate", refusalsJob, false},
 	{"proxy", "dona proxy vs. other reverse proxies during a rollout, 1 KiB responses", proxyJob, false},
 	{"sidecar", "both sides of a call through dona run, with mTLS", only(sidecarJob), false},
 	{"page", "a first visit to a page of 676 KB through compressing proxies", only(pageJob), false},
