@@ -10,6 +10,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/pace"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/wait"
+	"github.com/dodona-project/dodona/internal/process/backoff"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker"
 )
@@ -17,6 +18,9 @@ import (
 // briefWait is how long a request waits for a paused proxy if its routing does not wait. It covers
 // the spacing of the first requests after a pause.
 const briefWait = 500 * time.Millisecond
+
+// longestHold limits how long the gateway delays its own 429. See holdBack.
+const longestHold = 5 * time.Second
 
 // pacing is the state of a request whose site has paused proxies, or whose routing has a rate.
 // Every pick of such a request goes through pick or pickProxy.
@@ -121,7 +125,7 @@ func (c *client) pickProxy(routing *worker.Routing, proxyID string) (lease Lease
 func (c *client) awaitPause() (lease Lease, why shortage, no *refusal) {
 	p := c.paced
 	if !p.mayWait(c.routing, p.delay.For) {
-		return nil, allPaused, p.refusal()
+		return nil, allPaused, c.holdBack()
 	}
 	ctx, cancel := context.WithDeadline(c.ctx, p.deadline)
 	defer cancel()
@@ -157,4 +161,27 @@ func (c *client) awaitPause() (lease Lease, why shortage, no *refusal) {
 	}
 	lease, no = c.recheck(lease)
 	return lease, why, no
+}
+
+// holdBack answers a request that cannot wait long enough. If the routing waits, it delays that
+// answer: a crawler that ignores Retry-After would otherwise lose all of its remaining pages within
+// one pause. The request takes no place in the queue, which is for those that can be served.
+func (c *client) holdBack() *refusal {
+	p := c.paced
+	if c.routing.OnUnavailable != controlplanev1.OnUnavailable_ON_UNAVAILABLE_WAIT {
+		return p.refusal()
+	}
+	ctx, cancel := context.WithCancel(c.ctx)
+	defer cancel()
+	stop := c.watch(0, hungUp, cancel)
+	resume := time.Now().Add(p.delay.For)
+	c.s.Stats.Waiting.Add(1)
+	err := backoff.Sleep(ctx, min(time.Until(p.deadline), c.routing.WaitTimeout, longestHold))
+	c.s.Stats.Waiting.Add(-1)
+	stop()
+	if err != nil {
+		return &refusal{silent: true, close: true}
+	}
+	p.delay.For = time.Until(resume)
+	return p.refusal()
 }

@@ -28,6 +28,7 @@ type refusals struct {
 	permit  pace.Permit
 	retried bool // after a refusal, and the result has not been recorded
 	waits   int8 // for a pause
+	resumes bool // the current pick follows the wait for the latest proxy's pause
 }
 
 // identify hashes the request, while its head is in the buffer.
@@ -136,7 +137,9 @@ func (c *client) retryRefused(w *way, pause time.Duration) (next *way, no *refus
 	c.retried = true
 	c.tried = slices.DeleteFunc(c.tried, c.wasPaused)
 	c.paced.delay = pace.Delay{For: pause, Paused: true}
+	c.resumes = true
 	lease, why, no := c.awaitPause()
+	c.resumes = false
 	switch {
 	case no != nil:
 		return nil, no
@@ -195,6 +198,15 @@ func (c *client) pickWitness(routing *worker.Routing) (lease Lease) {
 	witness := c.s.retries.Witness(c.page)
 	if witness != "" && !slices.Contains(c.tried, witness) && c.accepts(witness) {
 		lease, _ = c.pickProxy(routing, witness)
+	}
+	return lease
+}
+
+// pickResumed picks the proxy whose pause the request has waited for. The site has said that it
+// accepts that one now, while others may have reached its limit without the gateway knowing.
+func (c *client) pickResumed(routing *worker.Routing) (lease Lease) {
+	if id := c.failures[len(c.failures)-1].ProxyID; c.accepts(id) {
+		lease, _ = c.pickProxy(routing, id)
 	}
 	return lease
 }

@@ -99,7 +99,7 @@ func TestPausedSiteGetsNothing(t *testing.T) {
 	for name, change := range map[string]func(*rule){
 		"defaults":     nil,
 		"ban statuses": func(r *rule) { r.BanStatuses = []uint32{403, 429} },
-		"wait":         waitFor(time.Minute),
+		"wait":         waitFor(time.Millisecond),
 		"direct":       func(r *rule) { r.OnUnavailable = direct },
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -95,6 +95,8 @@ func (c *client) steer(routing *worker.Routing) (lease Lease) {
 	first, banned := c.count == 0, c.afterBan()
 	if banned {
 		lease = c.pickWitness(routing)
+	} else if c.resumes {
+		lease = c.pickResumed(routing)
 	}
 	switch {
 	case lease != nil:

@@ -32,7 +32,8 @@ type servedPool struct {
 	way    string // a key of ways
 	serve  *systest.Process
 	admin  string
-	proxy  url.URL // the gateway
+	proxy  url.URL // the gateway's listener for this way
+	plain  url.URL // its HTTP listener, which accepts reports
 	exits  map[int]*realExit
 	sites  int
 }
@@ -60,9 +61,10 @@ func servePool(t *testing.T, way string, flags ...string) *servedPool {
 		fmt.Fprintf(&list, "%s://user:secret@%s\n", []string{"socks5", "http"}[n%2], p.exits[n].address)
 	}
 	listen, socks := s.Address(), s.Address()
-	p.proxy = url.URL{Scheme: ways[way][0], Host: listen}
+	p.plain = url.URL{Scheme: "http", Host: listen}
+	p.proxy = p.plain
 	if way == "SOCKS5" {
-		p.proxy.Host = socks
+		p.proxy = url.URL{Scheme: "socks5h", Host: socks}
 	}
 	args := []string{
 		"pool", "serve", s.Write("list.txt", list.String()), "--allow-private", "--check-target", systest.Serve(t, http.NotFound),
@@ -107,6 +109,9 @@ type reply struct {
 
 func (p *servedPool) send(method, address, session string, header http.Header) reply {
 	proxy := p.proxy
+	if strings.HasPrefix(address, "http:") {
+		proxy = p.plain
+	}
 	if session != "" {
 		proxy.User = url.UserPassword("me-session-"+session, "unused")
 	}

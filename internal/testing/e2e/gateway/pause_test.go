@@ -31,10 +31,7 @@ func (p *servedPool) expectHeldBack(site *loggingSite) {
 	if log := site.takeLog(); len(log) > 0 || got.status == http.StatusOK {
 		p.t.Errorf("the site logged %v, and the client got %+v", log, got)
 	}
-	if p.way == "SOCKS5" { // which has no Retry-After
-		return
-	}
-	if p.way == "CONNECT" { // net/http hides the response to CONNECT, so ask for the same host without TLS
+	if p.way != "HTTP" { // a failed tunnel shows no headers, so request the same host without TLS
 		got = p.get("http://" + site.Listener.Addr().String())
 	}
 	seconds, _ := strconv.Atoi(got.retryAfter)
