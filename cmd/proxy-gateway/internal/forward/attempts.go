@@ -41,6 +41,7 @@ type attempts struct {
 
 	replayable bool // safe to send again after it may have been delivered
 	ipv6Only   bool // the target has no IPv4 address
+	patient    bool // the current pick is for a retry that can wait for a pause or rate
 	picky      bool // the current pick accepts only preferred proxies
 	abandoned  bool // the client gave up, and the current attempt has been reported
 	unlisted   bool // the proxy that failed last is about to be replaced
@@ -89,11 +90,35 @@ func (c *client) kind() outlier.Kind {
 // retryable reports whether a failed attempt can be repeated through another proxy.
 func (c *client) retryable() bool { return (c.replayable || c.q.Connect) && c.s.Limits.Retries > 0 }
 
-// retry picks the proxy for another attempt. It returns nil if none is allowed or free.
-func (c *client) retry() Lease { return c.pickRetry(true) }
+// retry picks the proxy for another attempt. It returns nil if none is allowed or free. If a pause
+// or rate delays the proxies that it prefers, it waits: those that are free are often free because
+// they fail at this site.
+func (c *client) retry() Lease {
+	c.patient = true
+	lease := c.pickRetry(true)
+	if lease != nil || !c.paced.awaited() {
+		c.patient = false
+		return lease
+	}
+	lease, _, no := c.awaitPause()
+	c.patient = false
+	switch {
+	case lease != nil:
+		c.s.Stats.Retried.Add(1)
+	case no == nil, no.status == http.StatusTooManyRequests:
+		lease = c.pickRetry(true)
+	default:
+		c.last = no
+	}
+	return lease
+}
 
-// pickRetry considers the proxies that the request has tried only if mayRepeat is set, and there is no other.
+// pickRetry is retry without the wait. It considers the proxies that the request has tried only if
+// mayRepeat is set, and there is no other.
 func (c *client) pickRetry(mayRepeat bool) Lease {
+	if c.paced != nil {
+		c.paced.awaits = false
+	}
 	if lease := c.next; lease != nil {
 		c.next = nil
 		return lease
@@ -143,11 +168,20 @@ func (c *client) awaitReplacement() Lease {
 func (c *client) reserveRetry(w *way) bool {
 	c.tried = append(c.tried, w.at.proxyID)
 	c.undoBinding(w, false)
-	c.next = c.retry()
-	if c.tried = c.tried[:len(c.tried)-1]; c.next == nil {
+	c.next = c.pickRetry(true)
+	c.tried = c.tried[:len(c.tried)-1]
+	possible := c.next != nil || c.paced.awaited()
+	if !possible {
 		c.confirmBinding(w)
 	}
-	return c.next != nil
+	return possible
+}
+
+// expectRetry is reserveRetry after w has failed, so a proxy that retry will wait for counts too.
+func (c *client) expectRetry(w *way) bool {
+	c.patient = true
+	defer func() { c.patient = false }()
+	return c.reserveRetry(w)
 }
 
 // connect opens a connection through the lease's proxy or, failing that, through others.

@@ -28,6 +28,7 @@ type pacing struct {
 	pace.Request
 	delay    pace.Delay // the shortest that the current pick has met
 	deadline time.Time  // for all waits of the request; zero until the first
+	awaits   bool       // the current pick waits for that delay, rather than take a worse proxy
 }
 
 // pace finds out whether limits apply to the next pick.
@@ -43,7 +44,7 @@ func (c *client) pace(routing *worker.Routing) {
 		c.paced = &pacing{}
 	}
 	q.Client = c.clientHash()
-	c.paced.Request, c.paced.delay = q, pace.Delay{}
+	c.paced.Request, c.paced.delay, c.paced.awaits = q, pace.Delay{}, false
 }
 
 func (c *client) clientHash() uint64 { return maphash.String(pageSeed, c.identity()) | 1 }
@@ -59,6 +60,8 @@ func (p *pacing) allows(delay pace.Delay) bool {
 
 // delayed reports whether the current pick has met a proxy that is usable later.
 func (p *pacing) delayed() bool { return p != nil && p.delay.For > 0 }
+
+func (p *pacing) awaited() bool { return p != nil && p.awaits }
 
 // mayWait reports whether the request can still wait so long.
 func (p *pacing) mayWait(routing *worker.Routing, delay time.Duration) bool {
@@ -102,12 +105,16 @@ func (c *client) pick(routing *worker.Routing, skip []string, accept func(string
 	if accept == nil && c.paced != nil {
 		accept = c.ready
 	}
-	for {
+	for !c.paced.awaited() {
 		lease, full := c.s.Routes.Pick(routing, &c.query, skip, accept)
+		if lease == nil && c.patient && c.paced.delayed() {
+			c.paced.awaits = c.paced.mayWait(routing, c.paced.delay.For)
+		}
 		if lease == nil || c.take(lease) {
 			return lease, full
 		}
 	}
+	return nil, false
 }
 
 // pickProxy is Routes.PickProxy within the pauses and rates.
@@ -129,7 +136,10 @@ func (c *client) awaitPause() (lease Lease, why shortage, no *refusal) {
 	}
 	ctx, cancel := context.WithDeadline(c.ctx, p.deadline)
 	defer cancel()
-	stop := c.watch(0, hungUp, cancel)
+	stop := func() {}
+	if !c.handed.Load() { // otherwise the tunnel reads from the client
+		stop = c.watch(0, hungUp, cancel)
+	}
 	resume := time.Now().Add(p.delay.For)
 	timer := time.NewTimer(p.delay.For)
 	why = allPaused

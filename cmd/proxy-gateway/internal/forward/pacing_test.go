@@ -53,3 +53,25 @@ func TestRequestReturnsToTheProxyThatItWaitedFor(t *testing.T) {
 		t.Errorf("got %+v after %d requests at the site", got, s.seen.Load())
 	}
 }
+
+// The working exit is at its rate whenever a retry needs it, while the refused ones are free.
+func TestRetryWaitsForAWorkingProxy(t *testing.T) {
+	t.Parallel()
+	for _, refusal := range []string{"403 No", "502 No", slowDown} {
+		s := startGuarded(t, 3, func(r *rule) {
+			waitFor(time.Minute)(r)
+			r.SiteRequests, r.SitePeriod = 1, 200*time.Millisecond
+		}, func(exit int, q *http.Request) string {
+			if exit == 0 || q.URL.Path == "/first" {
+				return "200 OK"
+			}
+			return refusal
+		})
+		s.do(shopRequest("GET", "/first"))
+		for i := range 6 {
+			if got := s.do(shopRequest("GET", "/"+strconv.Itoa(i))); got.status != 200 {
+				t.Errorf("%.3s: page %d got %d", refusal, i, got.status)
+			}
+		}
+	}
+}

@@ -116,10 +116,17 @@ func (c *client) retryRefused(w *way, pause time.Duration) (next *way, no *refus
 	if isWrite && !c.isBanStatus() || c.s.Limits.Retries < 0 {
 		return nil, nil
 	}
-	if c.mayRetryRefused(pause > 0) {
-		c.retried = true
-		if next = c.connect(c.retry()); next != nil {
+	mayRetry := c.mayRetryRefused(pause > 0)
+	c.retried = c.retried || mayRetry
+	switch {
+	case mayRetry && pause == 0:
+		return c.connect(c.retry()), nil
+	case mayRetry: // it waits below, after w has released its proxy
+		if next = c.connect(c.pickRetry(true)); next != nil {
 			return next, nil
+		}
+		if c.paced.delayed() {
+			pause = min(pause, c.paced.delay.For)
 		}
 	}
 	if pause == 0 || c.waits == maxPauseWaits || c.s.retries.Futile(c.page) {

@@ -52,7 +52,7 @@ func (c *client) rotate(routing *worker.Routing) (Lease, shortage) {
 	switch {
 	case lease != nil:
 		return lease, 0
-	case full:
+	case full && !c.paced.awaited():
 		return nil, allFull
 	case c.paced.delayed():
 		return nil, allPaused
@@ -134,7 +134,7 @@ func (c *client) takeDetour(routing *worker.Routing) (lease Lease) {
 		lease, _ = c.pick(routing, c.tried, c.accepts)
 	}
 	c.detour = nil
-	if lease == nil && !known {
+	if lease == nil && !known && !c.paced.awaited() {
 		c.s.outliers.Reopen(detour)
 	}
 	return lease

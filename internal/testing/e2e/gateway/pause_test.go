@@ -145,3 +145,12 @@ func TestPerSiteDelaysRequests(t *testing.T) {
 		}
 	}, "--per-site", "1/1s")
 }
+
+func TestPerSiteWithAFirewall(t *testing.T) {
+	forEachWay(t, func(t *testing.T, p *servedPool) {
+		site := p.startSite(siteRules{resets: allExits[4:]})
+		if failed := p.crawl(site, 24); len(failed) > 1 {
+			t.Errorf("retries did not wait for the working exits: %+v", failed)
+		}
+	}, "--per-site", "1/1s")
+}
