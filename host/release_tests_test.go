@@ -4,6 +4,11 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -169,6 +174,24 @@ func resultsWith(t *testing.T, regressions int) *donav1.TestResults {
 	return results
 }
 
+// receiveRollback returns the flags of a host that announces rollbacks, and a function that waits for one.
+func receiveRollback(t *testing.T) (flags map[string]string, await func() string) {
+	var received atomic.Pointer[string]
+	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) {
+		body, _ := io.ReadAll(req.Body)
+		received.Store(new(string(body)))
+	}))
+	t.Cleanup(receiver.Close)
+	dir := t.TempDir()
+	file := filepath.Join(dir, "notifications.yaml")
+	check(t, os.WriteFile(filepath.Join(dir, "url"), []byte(receiver.URL), 0o600))
+	check(t, os.WriteFile(file, []byte("receivers: [{name: ops, url: {file: url}, events: [rollout.rollback]}]"), 0o600))
+	return map[string]string{"notifications-file": file}, func() string {
+		testwait.Until(t, "a notification", func() bool { return received.Load() != nil })
+		return *received.Load()
+	}
+}
+
 const (
 	pending     = donav1.RolloutStatus_STATE_PENDING
 	progressing = donav1.RolloutStatus_STATE_PROGRESSING
@@ -178,7 +201,8 @@ const (
 
 func TestReleaseTestsStopACanaryUntilAccepted(t *testing.T) {
 	t.Parallel()
-	h, r := startTested(t, nil)
+	flags, notified := receiveRollback(t)
+	h, r := startTested(t, flags)
 	h.register("old", "v1")
 	h.startRollout()
 	canary := h.register("new", "v2")
@@ -196,6 +220,10 @@ func TestReleaseTestsStopACanaryUntilAccepted(t *testing.T) {
 	}
 	if actions[1].Command != "dona rollout accept web --variant v2" || st.StepStartedUnix != 0 {
 		t.Errorf("got %v", st)
+	}
+
+	if body := notified(); !strings.Contains(body, "case 0") || strings.Contains(body, "favorites") {
+		t.Errorf("the notification lacks the regression, or has the message: %s", body)
 	}
 
 	_, err := h.control(accept, "check:tests:Articles")

@@ -3,6 +3,7 @@
 package tests
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"slices"
@@ -13,8 +14,8 @@ import (
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
 
-// maxListed keeps the evidence within 64 KiB, unless many characters of the names need escapes.
-const maxListed = 50
+// maxListed keeps the evidence within its limit of 64 KiB.
+const maxListed = 40
 
 // evidence enters the audit log, so it has names but not the message.
 type evidence struct {
@@ -42,10 +43,13 @@ func Evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Evalu
 		return reply, nil
 	}
 	reply.Value, reply.HasValue, reply.Differences = float64(len(e.Regressions)), true, differences(e.Regressions)
-	var err error
-	reply.Evidence, err = json.Marshal(evidence{
+	var text bytes.Buffer
+	encoder := json.NewEncoder(&text)
+	encoder.SetEscapeHTML(false) // every name has a ">"
+	err := encoder.Encode(evidence{
 		Runs: len(req.Tests.Runs), Passed: e.Passed, Regressions: listOf(e.Regressions), Failing: listOf(e.Failing), Flaky: listOf(e.Flaky),
 	})
+	reply.Evidence = text.Bytes()
 	return reply, err
 }
 

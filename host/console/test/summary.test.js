@@ -411,3 +411,28 @@ step("links to the report of an earlier release, which offers no action", async 
   assert.equal(await button(markup).count(), 0);
   await restore();
 });
+
+step("shows the release's own tests and their message as text", async () => {
+  const tests = {
+    regression_count: 101,
+    regressions: [`Cart > ${markup}`],
+    failing_count: 1,
+    failing: ["Auth > legacy"],
+    message: `${markup}\nsecond line`,
+    message_test: "Cart > total",
+  };
+  const restore = await intercept("GetRollout", (json) => Object.assign(json.status, { tests }));
+  await open("services/web");
+  await open(`services/web/rollouts/${(await rollout()).id}`);
+  await sees("First failure: Cart > total", card("Tests"));
+  await sees("Not listed: 100.", card("Tests"));
+  assert.equal(await card("Tests").locator("pre").textContent(), tests.message);
+  assert.deepEqual(await card("Tests").locator("td").allTextContents(), [
+    "Regressed",
+    `Cart > ${markup}`,
+    "Fails on both",
+    "Auth > legacy",
+  ]);
+  await inspect("release-tests");
+  await restore();
+});

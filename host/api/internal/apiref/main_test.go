@@ -91,7 +91,7 @@ func isServed(served [][]string, m protoreflect.MethodDescriptor) bool {
 	receiver = cmp.Or(map[string]string{
 		"Access": "accessServer", "Insights": "insightsServer", "Declarative": "declarativeServer", "EndpointSync": "syncServer",
 		"ClusterPlugins": "clusterPluginServer", "Variants": "variantsServer", "Sharing": "sharingServer", "Identity": "renewals", "Flags": "flagsServer",
-		"Evaluations": "evaluationsServer", "Previews": "previewsServer", "Members": "membersServer", "PoolTraffic": "poolTrafficServer",
+		"ReleaseTests": "releaseTestsServer", "Evaluations": "evaluationsServer", "Previews": "previewsServer", "Members": "membersServer", "PoolTraffic": "poolTrafficServer",
 	}[receiver], receiver)
 	for _, s := range served {
 		if s[1] == receiver && s[2] == string(m.Name()) {

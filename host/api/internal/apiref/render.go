@@ -27,7 +27,7 @@ var pages = []page{
 		donav1.File_dona_v1_control_proto, donav1.File_dona_v1_variant_proto, donav1.File_dona_v1_sharing_proto, donav1.File_dona_v1_preview_proto, donav1.File_dona_v1_plan_proto, donav1.File_dona_v1_host_proto,
 		donav1.File_dona_v1_identity_proto, donav1.File_dona_v1_access_proto, donav1.File_dona_v1_apply_proto,
 		donav1.File_dona_v1_flags_proto, donav1.File_dona_v1_insights_proto, donav1.File_dona_v1_sync_proto, donav1.File_dona_v1_cluster_plugins_proto,
-		donav1.File_dona_v1_evaluation_proto,
+		donav1.File_dona_v1_evaluation_proto, donav1.File_dona_v1_tests_proto,
 	}, introduction, serviceLimits},
 	{"docs/reference/api-egress.md", []protoreflect.FileDescriptor{controlplanev1.File_controlplane_v1_controlplane_proto, controlplanev1.File_controlplane_v1_traffic_proto, controlplanev1.File_controlplane_v1_members_proto}, egressIntroduction, egressLimits},
 }

@@ -11,7 +11,7 @@ import (
 const introduction = `
 # Control-plane API
 
-This is the reference for the gRPC services ` + "`ControlPlane`" + `, ` + "`Variants`, `Sharing`, `Previews`, `Evaluations`, `HostAdmin`, `ClusterPlugins`, `Access`, `Declarative`, `EndpointSync`" + ` and ` + "`Identity`" + `,
+This is the reference for the gRPC services ` + "`ControlPlane`" + `, ` + "`Variants`, `ReleaseTests`, `Sharing`, `Previews`, `Evaluations`, `HostAdmin`, `ClusterPlugins`, `Access`, `Declarative`, `EndpointSync`" + ` and ` + "`Identity`" + `,
 defined in [proto/dona/v1](../../proto/dona/v1). The ` + "`dona pool`" + ` commands, gateways and checkers
 use the [egress API](api-egress.md). Operator RPCs are also served as [HTTP/JSON](../operations/access.md#http-api).
 

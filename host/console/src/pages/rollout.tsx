@@ -21,6 +21,7 @@ import { covers } from "../summary";
 import { RolloutActions } from "./rollout-actions";
 import { RolloutCharts } from "./rollout-charts";
 import { AfterPromotion, RolloutComparison, SecondOpinions } from "./rollout-comparison";
+import { RolloutTests } from "./rollout-tests";
 import { SummaryCard } from "./summary-card";
 
 function stepProgress(
@@ -192,6 +193,7 @@ function Report({ detail, status }: { detail: RolloutDetail; status: RolloutStat
         current={detail.current}
         latest={events.paging.index === 0 ? events.data?.entries?.[0] : undefined}
       />
+      <RolloutTests status={status} />
       <Progress detail={detail} />
       {after && <RolloutCharts detail={detail} />}
       {after && <AfterPromotion traffic={after} status={status} />}

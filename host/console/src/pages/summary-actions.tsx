@@ -118,6 +118,8 @@ type Offer = { shown: RolloutStatus; action: ReleaseSummaryAction; control: Cont
 function ConfirmOffer({ shown, action, control }: Offer) {
   const { service } = shown;
   const { variant = "", differences } = action;
+  // Without names, the host accepts all that the rollout has found.
+  const listed = differences ?? (action.kind === "KIND_ACCEPT" ? shown.differences : undefined);
   const latest = useQuery("GetRollout", { service }, 1000).data;
   const stale = latest && !stillOffered(action, shown, latest.status);
   async function run(reason?: string) {
@@ -143,9 +145,9 @@ function ConfirmOffer({ shown, action, control }: Offer) {
       obstacle={stale ? staleMessage : undefined}
       run={run}
     >
-      {differences && (
+      {listed && (
         <ul aria-label="Differences" class="differences">
-          {differences.map((difference) => (
+          {listed.map((difference) => (
             <li key={difference}>
               <code>{printable(difference)}</code>
             </li>

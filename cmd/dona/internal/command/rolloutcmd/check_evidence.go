@@ -12,6 +12,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/internal/evidence/releasetests"
 	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -44,7 +45,7 @@ func isGate(check *donav1.AnalysisResult) bool {
 
 // hasOwnReport reports whether the summary and the report already present a check's JSON.
 func hasOwnReport(check *donav1.AnalysisResult) bool {
-	return check.GetName() == comparegate.CheckName || check.GetName() == rehearse.CheckName
+	return check.GetName() == comparegate.CheckName || check.GetName() == rehearse.CheckName || check.GetProvider() == releasetests.Provider
 }
 
 func fetchEvidence(c *cliapp.Conn, f *render.FailedCheck) error {

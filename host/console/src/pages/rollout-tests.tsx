@@ -1,0 +1,44 @@
+import type { RolloutStatus } from "../api.gen";
+import { Definition } from "../components/definition";
+import { Badge, Card, type Tone } from "../components/layout";
+import { Table } from "../components/table";
+import { count, printable } from "../format";
+
+type Row = { name: string; result: string; tone: Tone };
+
+const rowsOf = (result: string, tone: Tone, names: string[] = []): Row[] =>
+  names.map((name) => ({ name, result, tone }));
+
+/** Lists the release's own tests that did not pass on both versions, with the one message that the host has. */
+export function RolloutTests({ status: { tests = {} } }: { status: RolloutStatus }) {
+  const rows = [
+    ...rowsOf("Regressed", "bad", tests.regressions),
+    ...rowsOf("Fails on both", "warn", tests.failing),
+    ...rowsOf("Flaky", "info", tests.flaky),
+  ];
+  if (!rows.length && !tests.message) return null;
+  const unlisted = (tests.regression_count ?? 0) + (tests.failing_count ?? 0) + (tests.flaky_count ?? 0) - rows.length;
+  const omitted = unlisted > 0 ? ` Not listed: ${count(unlisted)}.` : "";
+  return (
+    <Card
+      title="Tests"
+      note={`Only a regression stops a release. The instance that ran the tests has their reports.${omitted}`}
+    >
+      {tests.message && (
+        <div class="body">
+          <h3>{tests.message_test ? `First failure: ${printable(tests.message_test)}` : "Output"}</h3>
+          <Definition text={printable(tests.message)} />
+        </div>
+      )}
+      <Table
+        rows={rows}
+        id={(row) => row.name}
+        empty={null}
+        columns={[
+          ["Result", (row) => <Badge tone={row.tone}>{row.result}</Badge>],
+          ["Test", (row) => printable(row.name), "wide"],
+        ]}
+      />
+    </Card>
+  );
+}
