@@ -56,7 +56,7 @@ func TestPluginRefusals(t *testing.T) {
 		{"an unknown provider", "analysis[0].provider", query(&donav1.AnalysisQuery{Provider: long})},
 		{"a query's unknown key", "analysis[0].config", query(&donav1.AnalysisQuery{PrometheusUrl: url, Query: "up", Config: field("nope", structpb.NewBoolValue(true))})},
 		{"a query's NaN", "analysis[0].config", query(&donav1.AnalysisQuery{PrometheusUrl: url, Query: "up", Config: field("min_denominator", structpb.NewNumberValue(math.NaN()))})},
-		{"a query without a bound", "analysis[0].max_value", query(&donav1.AnalysisQuery{PrometheusUrl: url, Query: "up", NoMaxValue: true})},
+		{"a query without a bound", "analysis[0]", query(&donav1.AnalysisQuery{PrometheusUrl: url, Query: "up", NoMaxValue: true})},
 	} {
 		s := status.Convert(tc.call())
 		if s.Code() != codes.InvalidArgument || !strings.HasPrefix(s.Message(), tc.field) {
@@ -65,6 +65,11 @@ func TestPluginRefusals(t *testing.T) {
 		if len(s.Message()) > 1024 || strings.Contains(s.Message(), long[:65]) {
 			t.Errorf("%s: the answer repeats too much: %q", tc.name, s.Message())
 		}
+	}
+	file := &donav1.ServiceFile{Content: "service: web\nrollout:\n  analysis:\n    - {name: q, provider: prometheus, prometheus_url: '" + url + "', query: up}\n"}
+	dryRun, err := donav1.NewEvaluationsClient(conn).EvaluateChecks(ctx, &donav1.EvaluateChecksRequest{Files: []*donav1.ServiceFile{file}})
+	if got := dryRun.GetProblems(); len(got) != 1 || got[0].Line != 4 || !strings.HasSuffix(got[0].Message, "a max or a min") {
+		t.Errorf("a dry run of a file whose check has no bound: %v, %v", got, err)
 	}
 	if list, err := api.ListServices(ctx, &donav1.ListServicesRequest{}); err != nil || len(list.Services) != 0 {
 		t.Errorf("what is refused made the services %v (%v)", list.GetServices(), err)

@@ -570,7 +570,7 @@ func badRows() (rows []row) {
 		unary("StartRollout: no stable endpoint", client.StartRollout, start(func(r *donav1.StartRolloutRequest) { r.StableVariant = "v9" }), codes.FailedPrecondition, "stable_variant"),
 		unary("query: NaN", client.StartRollout, query(func(q *donav1.AnalysisQuery) { q.MaxValue = math.NaN() }), invalid, "analysis[0].max_value"),
 		unary("query: Inf", client.StartRollout, query(func(q *donav1.AnalysisQuery) { q.MinValue, q.HasMinValue = math.Inf(-1), true }), invalid, "analysis[0].min_value"),
-		unary("query: no bound", client.StartRollout, query(func(q *donav1.AnalysisQuery) { q.NoMaxValue = true }), invalid, "analysis[0].max_value"),
+		unary("query: no bound", client.StartRollout, query(func(q *donav1.AnalysisQuery) { q.NoMaxValue = true }), invalid, "analysis[0]"),
 		unary("query: no name", client.StartRollout, query(func(q *donav1.AnalysisQuery) { q.Name = "" }), invalid, "analysis[0].name"),
 		unary("query: no query", client.StartRollout, query(func(q *donav1.AnalysisQuery) { q.Query = "" }), invalid, "analysis[0].query"),
 		unary("query: scheme", client.StartRollout, query(func(q *donav1.AnalysisQuery) { q.PrometheusUrl = "ftp://a" }), invalid, "analysis[0].prometheus_url"),

@@ -52,7 +52,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 	t.Parallel()
 	const (
 		anyone   = "Check Watch List GetCaller "
-		workload = "RegisterEndpoint ReportStats StreamAggregatedResources StreamLoadStats "
+		workload = "RegisterEndpoint ReportStats ClaimTests RenewTests ReportTests StreamAggregatedResources StreamLoadStats "
 		worker   = "RegisterWorker WatchSnapshots AcknowledgeSnapshot ReportRuntime AcknowledgeDrain ReportOutcomes "
 		checker  = "RegisterChecker StreamCheckTasks ReportObservations CheckerHeartbeat "
 		grpcOnly = workload + worker + checker + "Check Watch List IssueSvid SyncPlugins ReadPluginArtifact ListProbeConfigs"

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/planner"
 	"github.com/dodona-project/dodona/host/release/rollout"
 	"github.com/dodona-project/dodona/host/store"
@@ -61,6 +62,9 @@ func (a *Applier) Trials(ctx context.Context, caller Caller, files []*donav1.Ser
 		}
 		req := rollout.Manual(p.template(stored))
 		req.Service = d.service
+		if err := p.locateInvalidCheck(ctx, req); err != nil {
+			return nil, err
+		}
 		if !p.onlyObserved() {
 			req.CanaryVariant = d.variant
 		}
@@ -75,6 +79,22 @@ func (a *Applier) Trials(ctx context.Context, caller Caller, files []*donav1.Ser
 		trials = append(trials, trial)
 	}
 	return trials, nil
+}
+
+// locateInvalidCheck returns InvalidFiles if a plugin rejects one of the checks, so that the error has
+// a line and the file's terms. The dry run reports any other error.
+func (p *plan) locateInvalidCheck(ctx context.Context, req *donav1.StartRolloutRequest) error {
+	if p.caller.Authorize == nil || p.caller.Authorize(req) != nil {
+		return nil
+	}
+	err := p.checkPlugins(ctx, req)
+	if !refusal.Is(err, refusal.Invalid) {
+		return nil
+	}
+	if err := p.doc.report(err, "rollout"); err != nil {
+		return err
+	}
+	return InvalidFiles(problemsOf([]*document{p.doc}))
 }
 
 // tryNewStrategy returns InvalidFiles if the file changes the strategy to an unusable one. Only a

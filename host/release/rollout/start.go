@@ -185,7 +185,7 @@ func (c *Controller) checkProviders(ctx context.Context, req *donav1.StartRollou
 			away = &refusal.Error{Kind: refusal.Unavailable, Field: at + ".provider", Reason: "plugin", Cause: err,
 				Text: fmt.Sprintf("is %s: the plugin is not running on host %s and cannot validate the query; see dona plugin inspect", limits.Quote(providerOf(q)), c.o.HostID)}
 		case !own && q.GetNoMaxValue() && !hasMin(q):
-			return nil, refusal.Field(at+".max_value", "is missing, and %s gives no verdict of its own: give the check %s a max_value or a min_value", limits.Quote(providerOf(q)), limits.Quote(q.GetName()))
+			return nil, refusal.Field(at, "has no bound, and %s gives no verdict of its own: give the check %s a max_value or a min_value", limits.Quote(providerOf(q)), limits.Quote(q.GetName()))
 		}
 	}
 	return away, nil

@@ -92,7 +92,7 @@ func TestStartRefusals(t *testing.T) {
 		{"NaN in a bound that does not count", q(func(q *donav1.AnalysisQuery) { q.MinValue = math.NaN() }), refusal.Invalid, "analysis[0].min_value"},
 		{"nothing can pass", q(func(q *donav1.AnalysisQuery) { q.HasMinValue, q.MinValue = true, 1 }), refusal.Invalid, "analysis[0].min_value"},
 		{"only a lower bound", q(func(q *donav1.AnalysisQuery) { q.HasMinValue, q.MinValue, q.NoMaxValue = true, 1, true }), 0, ""},
-		{"no bound", q(func(q *donav1.AnalysisQuery) { q.NoMaxValue = true }), refusal.Invalid, "analysis[0].max_value"},
+		{"no bound", q(func(q *donav1.AnalysisQuery) { q.NoMaxValue = true }), refusal.Invalid, "analysis[0]"},
 		{"no bound, own verdict", q(func(q *donav1.AnalysisQuery) { q.NoMaxValue, q.Provider = true, "judge" }), 0, ""},
 		{"empty query", q(func(q *donav1.AnalysisQuery) { q.Query = "" }), refusal.Invalid, "analysis[0].query"},
 		{"empty query, a pair instead", q(func(q *donav1.AnalysisQuery) {
