@@ -131,13 +131,14 @@ func (h *tested) status() *donav1.StatusReply {
 	return reply
 }
 
-// await returns the first status of the rollout that is in a state, and whose summary or reason has a text.
-func (h *tested) await(state donav1.RolloutStatus_State, text string) (st *donav1.RolloutStatus) {
+// await returns the first status of the rollout that is in a state, and whose summary or reason has some texts.
+func (h *tested) await(state donav1.RolloutStatus_State, texts ...string) (st *donav1.RolloutStatus) {
 	h.t.Helper()
 	testwait.Eventually(h.t, func() error {
 		st = h.status().Rollout
-		if st.GetState() != state || !strings.Contains(st.Reason+st.Summary.String(), text) {
-			return fmt.Errorf("want %s with %q, got %v", state, text, st)
+		lacks := func(text string) bool { return !strings.Contains(st.Reason+st.Summary.String(), text) }
+		if st.GetState() != state || slices.ContainsFunc(texts, lacks) {
+			return fmt.Errorf("want %s with %q, got %v", state, texts, st)
 		}
 		return nil
 	})
@@ -185,7 +186,7 @@ func receiveRollback(t *testing.T) (flags map[string]string, await func() string
 	dir := t.TempDir()
 	file := filepath.Join(dir, "notifications.yaml")
 	check(t, os.WriteFile(filepath.Join(dir, "url"), []byte(receiver.URL), 0o600))
-	check(t, os.WriteFile(file, []byte("receivers: [{name: ops, url: {file: url}, events: [rollout.rollback]}]"), 0o600))
+	check(t, os.WriteFile(file, []byte("receivers: [{name: ops, format: slack, url: {file: url}, events: [rollout.rollback]}]"), 0o600))
 	return map[string]string{"notifications-file": file}, func() string {
 		testwait.Until(t, "a notification", func() bool { return received.Load() != nil })
 		return *received.Load()
@@ -301,8 +302,8 @@ func TestReleaseTestsWithoutAReportWaitForARestart(t *testing.T) {
 	crashed := &donav1.TestResults{Runs: []*donav1.TestRun{{Problem: donav1.TestRun_PROBLEM_NO_REPORT, ExitCode: 127}}, Message: "pytest: not found"}
 	for range releasetests.MaxAttempts - 1 {
 		h.run(canary, crashed)
-		got := h.await(pending, "no report for v1 (exit code 127)").Summary
-		if !strings.Contains(got.Now, "To continue, correct that and restart v2, or skip") || got.Evidence[1].Text != crashed.Message {
+		got := h.await(pending, "no report for v1 (exit code 127)", "To continue, correct that and restart v2, or skip").Summary
+		if got.Evidence[1].Text != crashed.Message {
 			t.Errorf("the summary is %v", got)
 		}
 		if task := h.claim(other.newLease()); task != nil {
@@ -319,7 +320,7 @@ func TestReleaseTestsWithoutAReportWaitForARestart(t *testing.T) {
 	h.requireGated()
 	_, err := h.control(donav1.ControlRolloutRequest_ACTION_PROMOTE_STEP)
 	check(t, err)
-	h.await(progressing, "")
+	h.await(progressing)
 }
 
 func TestReleaseTestsIgnoreARunThatLostStable(t *testing.T) {
@@ -429,5 +430,5 @@ func TestReleaseTestsOutlastAHostAndAnInstance(t *testing.T) {
 	}
 	h.await(pending, "running on endpoint b, attempt 2 of 3")
 	check(t, h.report(successor, resultsWith(t, 0)))
-	h.await(progressing, "")
+	h.await(progressing)
 }

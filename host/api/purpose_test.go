@@ -11,7 +11,7 @@ import (
 // The name of a method must agree with the purpose that its roles imply.
 func TestPurposesMatchTheNamesOfMethods(t *testing.T) {
 	reads := regexp.MustCompile(`^(Get|List|Read|Tail|Check|Backup|Diff|Export|Explain|Evaluate|Watch)`)
-	traffic := regexp.MustCompile(`^(Register(Endpoint|Worker|Checker)|Report|Acknowledge|Stream|IssueSvid|Sync(Endpoints|Plugins)|Extract|` +
+	traffic := regexp.MustCompile(`^(Register(Endpoint|Worker|Checker)|Report|(Claim|Renew)Tests|Acknowledge|Stream|IssueSvid|Sync(Endpoints|Plugins)|Extract|` +
 		`Watch(Config|Ingress|Callers|Variant|Snapshots)|CheckerHeartbeat|GetDrainStatus|ListSyncedEndpoints|ListProbeConfigs|ReadPluginArtifact)`)
 	for method, rule := range Policy {
 		want := admission.Change

@@ -26,8 +26,11 @@ func (c *Controller) summaryInput(tx store.ReadTx, r *statev1.Rollout, st *donav
 		in.Share = cmp.Or(st.TrafficBasisPoints, s.trafficShare())
 		in.StepsLeft = s.stepsLeft()
 	}
-	var err error
-	in.Service, err = c.variants.Situation(tx, st.Service, r)
+	tests, err := c.Tests().Progress(tx, r)
+	in.TestsRemedy = tests.Remedy
+	if err == nil {
+		in.Service, err = c.variants.Situation(tx, st.Service, r)
+	}
 	if errors.Is(err, store.ErrDamaged) {
 		return in, nil
 	}

@@ -38,6 +38,8 @@ type Input struct {
 	// TestMessage is that of Status.Tests. It is set only for a person who has requested the status, so
 	// that it reaches no notification or Kubernetes Event.
 	TestMessage string
+	// TestsRemedy is what a person must do before the canary's tests can have a result, or empty.
+	TestsRemedy string
 	Service
 
 	// earlier selects what is known about the versions before the rollout's; see predecessor.go.

@@ -29,16 +29,14 @@ func (in *Input) testsCheck() *donav1.AnalysisResult {
 func (in *Input) testsWithoutResult() *finding {
 	c := in.testsCheck()
 	waits := in.live() && !in.inStep() && in.Rollout.ReadyForTests
-	start, _, hasAdvice := strings.Cut(c.GetDetail(), ", or to skip the tests, ")
-	if !waits || !hasAdvice {
+	if !waits || in.TestsRemedy == "" || c.GetCause() != donav1.AnalysisResult_CAUSE_OTHER {
 		return nil
 	}
-	_, remedy, _ := strings.CutLast(start, "; ")
 	return &finding{
 		level: warning, variant: in.canary(), attention: true,
 		headline: in.canary() + " cannot get visitors yet, because its tests have no result",
 		evidence: []*evidence{{Label: checkLabel(c), Text: withoutAdvice(c.Detail)}}, quotes: in.testMessage("Output"),
-		now:     []string{in.serving(), "To continue, " + remedy + `, or skip the tests with "dona rollout promote"`},
+		now:     []string{in.serving(), "To continue, " + in.TestsRemedy + `, or skip the tests with "dona rollout promote"`},
 		actions: []*action{in.abort(), in.report(in.canary())},
 	}
 }

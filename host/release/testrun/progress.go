@@ -81,7 +81,8 @@ const (
 type Progress struct {
 	Stage  Stage
 	Detail string    // for people; empty with None and Reported
-	Advice string    // what to do; set only if the stage is Blocked, or the results allow no verdict
+	Remedy string    // what to do; set only if the stage is Blocked, or the results allow no verdict
+	Advice string    // Remedy, with the alternative
 	Since  time.Time // Running: the start, by the wall clock
 
 	attempt    *statev1.TestAttempt
@@ -130,7 +131,7 @@ func (l *Leases) Progress(tx store.ReadTx, r *statev1.Rollout) (Progress, error)
 		remedy = "abort the rollout and release " + canary + " again"
 	}
 	if p.Stage == Blocked || p.Stage == Reported && attempt.Inconclusive {
-		p.Advice = remedy + ", or to skip the tests, run: dona rollout promote " + service
+		p.Remedy, p.Advice = remedy, remedy+", or to skip the tests, run: dona rollout promote "+service
 	}
 	return p, nil
 }
