@@ -22,9 +22,6 @@ import (
 func (p *Pool) Watch(ctx context.Context, req *controlplanev1.WatchSnapshotsRequest, send func(*controlplanev1.SnapshotUpdate) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	// Before the first look, so that no change falls between.
-	mine := p.o.Store.Watch(ctx, viewKey(req.WorkerId))
-	config, plans, credentials := p.o.Store.Watch(ctx, configKey), p.o.Store.Watch(ctx, planPrefix), p.o.Store.Watch(ctx, credentialPrefix)
 	stream, err := p.openStream(ctx, req)
 	if err != nil {
 		return err
@@ -33,6 +30,7 @@ func (p *Pool) Watch(ctx context.Context, req *controlplanev1.WatchSnapshotsRequ
 	var refresh time.Time
 	for {
 		shared := p.shared.next()
+		notices, stop := p.watchView(ctx, req.WorkerId)
 		v, err := p.build(ctx, req.WorkerId, req.SessionId, stream)
 		if err != nil {
 			return err
@@ -55,10 +53,22 @@ func (p *Pool) Watch(ctx context.Context, req *controlplanev1.WatchSnapshotsRequ
 		if v.lacking { // no notice comes when this host gets them
 			most = min(most, lackingAgain)
 		}
-		if ended, err := p.rest(ctx, most, shared, mine, config, plans, credentials); ended {
+		ended, err := p.rest(ctx, most, shared, notices...)
+		stop()
+		if ended {
 			return err
 		}
 	}
+}
+
+// watchView watches the records of a worker's view. Call it before each build: an older watch
+// fires periodically in case a notice was lost, which would repeat the work of that build.
+func (p *Pool) watchView(ctx context.Context, worker string) (notices []<-chan struct{}, stop context.CancelFunc) {
+	ctx, stop = context.WithCancel(ctx)
+	for _, prefix := range []string{viewKey(worker), configKey, planPrefix, credentialPrefix} {
+		notices = append(notices, p.o.Store.Watch(ctx, prefix))
+	}
+	return notices, stop
 }
 
 // lackingAgain is how soon credentials are looked for again that a host lacks.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -170,8 +169,7 @@ func (w *Worker) counters(most int) []*controlplanev1.RuntimeCounter {
 	w.slots.mu.Lock()
 	defer w.slots.mu.Unlock()
 	var out []*controlplanev1.RuntimeCounter
-	for _, id := range slices.Sorted(maps.Keys(w.slots.byID)) {
-		s := w.slots.byID[id]
+	for id, s := range w.slots.byID {
 		active, reserved := s.counts()
 		retired := s.retired.Load()
 		switch {
@@ -181,6 +179,7 @@ func (w *Worker) counters(most int) []*controlplanev1.RuntimeCounter {
 			out = append(out, &controlplanev1.RuntimeCounter{ProxyId: id, Active: active, Reserved: reserved, Draining: retired, Sessions: sessions[id]})
 		}
 	}
+	slices.SortFunc(out, func(a, b *controlplanev1.RuntimeCounter) int { return cmp.Compare(a.ProxyId, b.ProxyId) })
 	if most > 0 && len(out) > most {
 		slices.SortStableFunc(out, func(a, b *controlplanev1.RuntimeCounter) int { return cmp.Compare(urgency(b), urgency(a)) })
 		out = out[:most]
