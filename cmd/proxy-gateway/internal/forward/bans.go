@@ -29,6 +29,8 @@ const (
 	defaultClientBan = 10 * time.Minute
 	unknownLatency   = 50 * time.Millisecond // spaces the tunnels after a reported pause
 	banBurst         = 20                    // reports; then one a second
+	pauseBurst       = 1000                  // reports of a 429, which recur at every exit and site
+	pauseRate        = 100                   // of those, per second
 	maxBanLists      = 4096
 	maxSiteReports   = 1 << 16 // in all lists
 )
@@ -62,6 +64,7 @@ type banList struct {
 	until   map[clientBan]time.Time // replaced, never modified
 	expires time.Time               // the latest of them
 	limit   *rate.Limiter
+	pauses  *rate.Limiter // for reports of a 429
 }
 
 // clientKey identifies the client in a routing, across its sessions.
@@ -104,20 +107,46 @@ func (b *clientBans) of(key sessionKey) map[clientBan]time.Time {
 	return nil
 }
 
+// list returns the client's list, which it keeps at least until its rate limits have recovered, or
+// nil if there are too many. The caller holds mu.
+func (b *clientBans) list(key sessionKey) *banList {
+	l := b.lists[key]
+	if l == nil && len(b.lists) == maxBanLists {
+		return nil
+	}
+	if l == nil {
+		l = &banList{until: map[clientBan]time.Time{}, limit: rate.NewLimiter(1, banBurst), pauses: rate.NewLimiter(pauseRate, pauseBurst)}
+		b.lists[key] = l
+		b.count.Add(1)
+	}
+	l.keepFor(banBurst * time.Second)
+	return l
+}
+
+func (l *banList) keepFor(duration time.Duration) {
+	if at := time.Now().Add(duration); at.After(l.expires) {
+		l.expires = at
+	}
+}
+
+// allowPause reports whether the client is within its rate limit for reports of a 429.
+func (b *clientBans) allowPause(key sessionKey) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	l := b.list(key)
+	return l != nil && l.pauses.Allow()
+}
+
 // add bans proxies, unless the client has reached its rate limit.
 func (b *clientBans) add(key sessionKey, site string, proxyIDs []string, duration time.Duration) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	l, now := b.lists[key], time.Now()
-	if l == nil && len(b.lists) < maxBanLists {
-		l = &banList{until: map[clientBan]time.Time{}, limit: rate.NewLimiter(1, banBurst)}
-		b.lists[key] = l
-		b.count.Add(1)
-	}
+	l, now := b.list(key), time.Now()
 	if l == nil || !l.limit.Allow() {
 		return false
 	}
-	l.until, l.expires = maps.Clone(l.until), now.Add(max(duration, banBurst*time.Second))
+	l.until = maps.Clone(l.until)
+	l.keepFor(duration)
 	b.size -= len(l.until)
 	maps.DeleteFunc(l.until, func(_ clientBan, until time.Time) bool { return until.Before(now) })
 	for _, id := range proxyIDs {
@@ -245,7 +274,7 @@ func (c *client) reportBan() *refusal {
 
 // reportPause pauses proxies for the client that has got a 429 through them.
 func (c *client) reportPause(key sessionKey, site string, proxyIDs []string, retryAfter string) *refusal {
-	if !c.s.bans.add(key, "", nil, 0) { // only counts towards the rate limit
+	if !c.s.bans.allowPause(key) {
 		return &refusal{status: http.StatusTooManyRequests, token: "http_request_error", why: "too many ban reports"}
 	}
 	var pause time.Duration

@@ -75,3 +75,16 @@ func TestRetryWaitsForAWorkingProxy(t *testing.T) {
 		}
 	}
 }
+
+func TestReportsOfPausesKeepUpWithACrawl(t *testing.T) {
+	s := startGuarded(t, 2, nil, always("200 OK"))
+	proxy := "&proxy=" + s.rule.proxies[0].id
+	for i := range 200 {
+		if got := s.do(banAs(":", "status=429&retry_after=600&url=https://"+strconv.Itoa(i)+".example/"+proxy)); got.status != 200 {
+			t.Fatalf("report %d got %+v", i, got)
+		}
+	}
+	if got := s.do(banAs(":", "url=https://shop.example/"+proxy)); got.status != 200 {
+		t.Errorf("the report of a ban got %+v", got)
+	}
+}
