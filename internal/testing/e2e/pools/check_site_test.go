@@ -126,3 +126,41 @@ func TestCheckSiteCostsOtherSitesNoProxy(t *testing.T) {
 		})
 	}
 }
+
+func TestProxyWithADeadExit(t *testing.T) {
+	s := newSandbox(t)
+	var dead atomic.Bool
+	failing := systest.Serve(s, func(w http.ResponseWriter, r *http.Request) {
+		if dead.Load() {
+			w.WriteHeader(http.StatusBadGateway)
+			return
+		}
+		hello(w, r)
+	})
+	s.Write("list", "http://"+strings.Join([]string{failing, systest.Serve(s, hello), systest.Serve(s, hello)}, "\nhttp://"))
+	p, _, listen, _ := s.servePool("a.example:80", "list --check-interval 1s --check-url http://a.example/")
+	p.WaitForOutput("3 available")
+
+	// Checks see one site, so it takes traffic to find that the proxy works at none.
+	dead.Store(true)
+	p.WaitForOutput("is not used for a.example")
+	s.Sh("test $(dona pool proxies | grep -c AVAILABLE) = 3")
+	var sites []poolClient
+	for _, name := range []string{"b.example", "c.example", "d.example"} {
+		sites = append(sites, s.poolClient("http://"+listen, name))
+	}
+	systest.Until(s, "an ejection", func() bool {
+		for _, site := range sites {
+			for range 4 {
+				if site.get() == "" {
+					t.Fatal("a request failed")
+				}
+			}
+		}
+		return strings.Contains(p.Output(), "is SUSPECT")
+	})
+
+	dead.Store(false)
+	sites[0].expectRotation(3)
+	s.poolClient("http://"+listen, "a.example").expectRotation(3)
+}

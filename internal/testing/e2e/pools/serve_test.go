@@ -207,9 +207,11 @@ func TestPoolServeHeals(t *testing.T) {
 
 			broken.Store(true)
 			failures, avoided, leftAfter := 0, 0, int32(0)
-			for range 2000 {
+			// A proxy leaves the pool only if it fails at several sites.
+			sites := []poolClient{c, s.poolClient("http://"+listen, "b.example"), s.poolClient("http://"+listen, "c.example")}
+			for i := range 2000 {
 				before := attempts.Load()
-				if c.get() == "" {
+				if sites[i/4%len(sites)].get() == "" {
 					failures++
 				}
 				if avoided++; attempts.Load() != before {
@@ -219,8 +221,8 @@ func TestPoolServeHeals(t *testing.T) {
 				}
 			}
 			t.Logf("%d of 2000 requests failed; the proxy left rotation after %d attempts and had %d in all", failures, leftAfter, attempts.Load())
-			if failures > 10 || leftAfter > 5 || leftAfter == 0 && attempts.Load() > 0 {
-				t.Error("want at most 10 failures and 5 attempts")
+			if failures > 10 || leftAfter > 5*int32(len(sites)) || leftAfter == 0 && attempts.Load() > 0 {
+				t.Error("want at most 10 failures and 5 attempts for each site")
 			}
 			if name != "429" { // a ban does not change the proxy's state
 				p.WaitForOutput("is SUSPECT")
