@@ -114,13 +114,16 @@ func TestAcceptingHidesNoOtherFailure(t *testing.T) {
 		{"cors:GET /api/items", []string{"cors:GET /api/items"}},
 		{"failure:/**", []string{"check:admin:failure:/**"}},
 		{"type correct-horse", nil},
-		{strings.Repeat("login\n", 15) + "the 17th", nil},
+		{strings.Repeat("login\n", 998) + "the last one", []string{"check:admin:the last one"}},
+		{strings.Repeat("login\n", 999) + "one too many", nil},
 	} {
 		s.fail("v2", "login", c.other)
 		s.release("v2", check)
 		s.expectRollback(c.found...)
 		s.sh("dona rollout lift web v2")
 	}
+	s.mustPrint(0, "this breach cannot be accepted", "dona rollout report web")
+	s.mustPrint(1, "can have no effect", "dona rollout accept web --difference 'check:admin:one too many' 2>&1")
 
 	s.fail("v2", "login")
 	s.fail("v3", "login")
