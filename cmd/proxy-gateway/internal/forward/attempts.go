@@ -369,7 +369,8 @@ func (c *client) settle(w *way) {
 	if b := w.binding; b != nil && b.failures.Load() > 0 && (w.proved || !c.q.Connect) {
 		b.failures.Store(0)
 	}
-	if len(c.tried) > 0 {
+	refusedInVain := c.afterBan() && !w.proved
+	if len(c.tried) > 0 && !refusedInVain {
 		c.moveBinding(w)
 	}
 	if c.q.Connect {

@@ -182,11 +182,13 @@ func TestEjectionBacksOff(t *testing.T) {
 		}
 		p.view.set(&rule{Routing: p.rule.Routing, proxies: p.rule.proxies[:1]})
 		p.Changed()
-		if p.do(getShop); bad.failed.Load() == 11 {
+		p.do(getShop)
+		if bad.failed.Load() == 11 {
 			t.Error("the only remaining proxy was not used")
 		}
 		p.view.set()
-		if p.Changed(); p.Ejected() != 0 {
+		p.Changed()
+		if p.Ejected() != 0 {
 			t.Error("a removed proxy still counts as ejected")
 		}
 	}

@@ -151,6 +151,7 @@ type Server struct {
 	idle     idle
 	sticky   sticky
 	bans     clientBans
+	served   servedTables
 	outliers *outlier.Detector
 	pauses   *pace.Table
 	retries  *pace.Retries

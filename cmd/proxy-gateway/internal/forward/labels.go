@@ -20,7 +20,10 @@ func (c *client) checkLabels(routing *worker.Routing) *refusal {
 	case routing.UnknownLabels:
 		why := fmt.Sprintf("this gateway knows no proxy with %s in routing %s; check the labels in the username", c.describeLabels(), routing.Name)
 		return &refusal{status: http.StatusMisdirectedRequest, token: "destination_not_found", why: why}
-	case routing.Empty() && !routing.AllDenied && !waits:
+	case routing.AllDenied && routing.Empty():
+		why := fmt.Sprintf("every proxy with %s is excluded from routing %s because it has not passed the routing's URL check", c.describeLabels(), routing.Name)
+		return &refusal{status: http.StatusServiceUnavailable, token: "destination_unavailable", why: why}
+	case routing.Empty() && !waits:
 		why := fmt.Sprintf("this gateway has no healthy proxy with %s in routing %s", c.describeLabels(), routing.Name)
 		return &refusal{status: http.StatusServiceUnavailable, token: "destination_unavailable", why: why}
 	}

@@ -206,7 +206,8 @@ func (t *tunnel) salvage(data []byte, err error) (replaced bool) {
 	}
 	// A greeting that did not wait for the client shows nothing about the proxy.
 	failed := !(early && len(data) > 0 && (!t.tls || isTLS(data))) && t.failure(data, err)
-	if !t.replaying && !(failed && t.complete && c.expectRetry(old)) {
+	replayable := failed && t.complete
+	if !t.replaying && !(replayable && c.expectRetry(old)) {
 		t.conclude(failed)
 		return false
 	}

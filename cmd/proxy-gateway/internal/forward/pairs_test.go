@@ -119,3 +119,20 @@ func TestCheckURLExcludesOnlyItsSite(t *testing.T) {
 		}
 	}
 }
+
+func TestProxyReturnsThroughASiteWhereItIsSuspended(t *testing.T) {
+	e := startExits(t, 4, failureModes[1], donav1.Algorithm_ALGORITHM_ROUND_ROBIN, nil)
+	e.refused[1].Store(true)
+	for i := range 60 {
+		e.visit(fmt.Sprint("shop", i/20, ".example"), "/")
+	}
+	if len(e.ejections()) == 0 {
+		t.Fatal("the proxy was not ejected")
+	}
+	e.refused[1].Store(false)
+	e.clock.Add(int64(time.Minute))
+	e.exitsOf("shop0.example")
+	if got := e.exitsOf("shop0.example"); got != 4 {
+		t.Errorf("the site has %d exits", got)
+	}
+}

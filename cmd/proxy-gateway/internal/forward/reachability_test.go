@@ -20,7 +20,7 @@ func TestOnlySiteFails(t *testing.T) {
 		{"the other has stopped since", 30, 100, false, false},
 		{"only tunnels work", 30, 31, true, false},
 	} {
-		site := reachability{server: new(Server), routing: tc.name, site: target.Target{Name: "shop.example", Port: 80}}
+		site := reachability{tables: new(servedTables), routing: tc.name, site: target.Target{Name: "shop.example", Port: 80}}
 		other := site
 		other.site.Name, other.tunnel = "news.example", tc.otherIsTunnel
 		site.served("p", at(0))

@@ -39,9 +39,10 @@ func (c *client) identify() {
 		return
 	}
 	var others uint64
+	c.credentials = queryCredentials(c.q.Path)
 	for name, value := range c.q.Fields {
-		if isCredential(name) {
-			c.credentials += maphash.Bytes(pageSeed, value) &^ 1 // client hashes are odd
+		if isCredentialHeader(name) {
+			c.credentials += hashCredential(value)
 		} else if bytes.EqualFold(name, []byte("User-Agent")) {
 			others = maphash.Bytes(pageSeed, value)
 		}
@@ -55,22 +56,6 @@ func (c *client) identify() {
 	}
 	c.page.URL = maphash.String(pageSeed, c.q.Method) + maphash.Bytes(pageSeed, c.q.Path)
 	c.page.Request = c.page.URL + c.credentials + others + 1
-}
-
-// isCredential reports whether a header identifies an account or a session to the site.
-func isCredential(name []byte) bool {
-	hasSuffix := func(suffix string) bool {
-		return len(name) >= len(suffix) && bytes.EqualFold(name[len(name)-len(suffix):], []byte(suffix))
-	}
-	switch name[len(name)-1] | 0x20 {
-	case 'e':
-		return hasSuffix("cookie")
-	case 'n':
-		return hasSuffix("authorization") || hasSuffix("-token")
-	case 'y':
-		return hasSuffix("api-key") || hasSuffix("apikey")
-	}
-	return false
 }
 
 func (c *client) isBanStatus() bool {
@@ -111,9 +96,10 @@ func (c *client) noteRefusal(w *way) (pause time.Duration) {
 // retryRefused opens a connection for another attempt after a refusal, or returns nil. If it has
 // closed w to wait for the end of a pause, it also returns the client's response.
 func (c *client) retryRefused(w *way, pause time.Duration) (next *way, no *refusal) {
-	// A refused write is repeated only if the routing says that its status is a ban.
+	// A write, or a login from another address, is sent only if the routing lists the status as a ban.
 	isWrite := c.q.Method == http.MethodPut || c.q.Method == http.MethodDelete
-	if isWrite && !c.isBanStatus() || c.s.Limits.Retries < 0 {
+	risky := isWrite || c.loggedIn(c.routing)
+	if risky && !c.isBanStatus() || c.s.Limits.Retries < 0 {
 		return nil, nil
 	}
 	mayRetry := c.mayRetryRefused(pause > 0)
@@ -132,7 +118,8 @@ func (c *client) retryRefused(w *way, pause time.Duration) (next *way, no *refus
 	if pause == 0 || c.waits == maxPauseWaits || c.s.retries.Futile(c.page) {
 		return nil, nil
 	}
-	if c.pace(c.routing); c.paced == nil || !c.paced.mayWait(c.routing, pause) {
+	c.pace(c.routing)
+	if c.paced == nil || !c.paced.mayWait(c.routing, pause) {
 		return nil, nil
 	}
 	if c.permit == pace.Once { // other requests for the page are waiting for the result

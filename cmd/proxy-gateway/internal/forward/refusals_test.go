@@ -108,7 +108,8 @@ func TestPausedSiteGetsNothing(t *testing.T) {
 			for _, text := range []string{getShop, postShop, connectShop, shopRequest("GET", "/", "Cookie: a=1")} {
 				got := s.do(text)
 				after, _ := strconv.Atoi(got.header.Get("Retry-After"))
-				if got.status != 429 || after < 300 || after > 600 || !strings.Contains(got.body, "shop.example has asked") {
+				plausible := after > 300 && after <= 600
+				if got.status != 429 || !plausible || !strings.Contains(got.body, "shop.example has asked") {
 					t.Errorf("%q: %+v", text, got)
 				}
 			}
@@ -143,21 +144,57 @@ func TestPausedProxyIsBetterThanABannedOne(t *testing.T) {
 }
 
 func TestPauseAppliesToTheSameCredentials(t *testing.T) {
-	for _, header := range []string{"Authorization", "Cookie", "X-Api-Key"} {
+	for _, form := range []string{"Authorization: ", "Cookie: a=", "X-Api-Key: ", "Ocp-Apim-Subscription-Key: ", "?key=", "?q=1&API_Key=", "?access_token="} {
+		as := func(account string) string {
+			if form[0] == '?' {
+				return shopRequest("GET", "/"+form+account)
+			}
+			return shopRequest("GET", "/", form+account)
+		}
 		s := startGuarded(t, 4, nil, func(_ int, q *http.Request) string {
-			if q.Header.Get(header) == "greedy" {
+			if strings.Contains(fmt.Sprint(q.Header, q.URL), "greedy") {
 				return slowDown
 			}
 			return "200 OK"
 		})
-		s.repeat(20, shopRequest("GET", "/", header+": greedy"))
+		s.repeat(20, as("greedy"))
 		if s.seen.Load() != 4 {
-			t.Errorf("%s: the site saw %d requests of the limited account", header, s.seen.Load())
+			t.Errorf("%s: the site saw %d requests of the limited account", form, s.seen.Load())
 		}
-		for _, text := range []string{getShop, connectShop, shopRequest("GET", "/", header+": modest")} {
+		for _, text := range []string{getShop, connectShop, as("modest")} {
 			if got := s.repeat(8, text); len(got) != 4 || got[""] > 0 {
 				t.Errorf("%q: %v", text, got)
 			}
+		}
+	}
+}
+
+func TestCursorsAreNotCredentials(t *testing.T) {
+	s := startGuarded(t, 4, nil, always(slowDown))
+	for i := range 20 {
+		s.do(shopRequest("GET", fmt.Sprint("/?page_token=", i), fmt.Sprint("Idempotency-Key: ", i)))
+	}
+	if s.seen.Load() != 4 {
+		t.Errorf("the site saw %d requests", s.seen.Load())
+	}
+}
+
+// A site may end a login that it sees from a second address.
+func TestRefusalKeepsALoginOnItsExit(t *testing.T) {
+	for _, status := range []string{"403 No", slowDown} {
+		s := startGuarded(t, 3, func(r *rule) {
+			r.Stickiness = &controlplanev1.Stickiness{Mode: controlplanev1.Stickiness_MODE_FAILOVER}
+		}, func(_ int, q *http.Request) string {
+			if q.URL.Path == "/admin" {
+				return status
+			}
+			return "200 OK"
+		})
+		for _, path := range []string{"/", "/admin", "/"} {
+			s.do(shopRequest("GET", path, "Cookie: login=1"))
+		}
+		if s.exits[0].Load() != s.seen.Load() {
+			t.Errorf("%.3s: %d of %d requests used the session's exit", status, s.exits[0].Load(), s.seen.Load())
 		}
 	}
 }

@@ -17,7 +17,7 @@ const socksMethodReply = 2
 type attemptLog struct {
 	doubtful   []worker.Outcome // failures that are reported when the request's end shows whose they are
 	lastFailed bool             // and not with a refusal
-	witnessed  bool             // a proxy that has worked before could not reach the site
+	witnesses  int8             // proxies that have worked before, and could not reach the site
 }
 
 // anonymous reports whether the gateway requires a login, and the request has no valid one.
@@ -45,6 +45,8 @@ func (c *client) result(now time.Time) accesslog.Result {
 		return accesslog.Refused
 	case c.clientAtFault():
 		return accesslog.Rejected
+	case c.problem == "" && !c.lastFailed && c.status == http.StatusServiceUnavailable: // the site's own
+		return accesslog.Refused
 	case c.problem == "" && !c.unanswered():
 		return accesslog.Served
 	case c.siteIsDown(now):
@@ -83,7 +85,10 @@ func (c *client) unanswered() bool {
 // siteIsDown reports whether a request that could not be served failed because of its site.
 func (c *client) siteIsDown(now time.Time) bool {
 	if c.count > 0 {
-		return c.lastFailed && c.witnessed && c.reachability().onlySiteFails(now)
+		// Some servers shed load with 503, which an HTTP proxy could also have sent.
+		shedsLoad := c.status == http.StatusServiceUnavailable && c.witnesses > 1 && c.reachability().siteFlaps(now)
+		down := c.witnesses > 0 && c.reachability().onlySiteFails(now)
+		return c.lastFailed && (down || shedsLoad)
 	}
 	// The gateway itself resolved the name or connected, unless it had no proxy.
 	unreachable := c.status == http.StatusBadGateway || c.status == http.StatusGatewayTimeout
@@ -103,7 +108,9 @@ func (c *client) noteAttempt(o *worker.Outcome) (ready bool) {
 	if !reachedProxy(o) {
 		return true
 	}
-	c.witnessed = c.witnessed || c.reachability().hasWorked(o.ProxyID)
+	if c.reachability().hasWorked(o.ProxyID) {
+		c.witnesses++
+	}
 	if !c.s.MarkRequests || o.Verdict != controlplanev1.Outcome_VERDICT_INCONCLUSIVE {
 		c.reachability().forget(o.ProxyID)
 		return true

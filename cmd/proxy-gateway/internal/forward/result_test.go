@@ -176,3 +176,17 @@ func TestClientLeavesEmptyPool(t *testing.T) {
 	_ = conn.Close()
 	log.expect(t, "the request", accesslog.Failed)
 }
+
+func TestSiteThatShedsLoadIsRefused(t *testing.T) {
+	log := make(accessEntries, 16)
+	p := startMocks(t, 3, func(o *forward.Options, _ *rule) { log.attach(o) })
+	for range 3 {
+		p.do(getShop)
+		log.expect(t, "a request", accesslog.Served)
+	}
+	for _, m := range p.mocks {
+		m.fault.Store(503)
+	}
+	p.do(getShop)
+	log.expect(t, "503 through proxies that have just worked", accesslog.Refused)
+}

@@ -76,7 +76,7 @@ func (c *client) pickTrial(routing *worker.Routing, retryable bool) Lease {
 		paused := c.paced != nil && c.s.pauses.Delay(&c.paced.Request, proxyID).For > 0
 		return outside || paused || c.hasReported(proxyID)
 	}
-	c.trial = c.s.outliers.Trial(routing, c.site, c.kind(), retryable, func(id string) bool { return c.isBanned(id) || unusable(id) })
+	c.trial = c.s.outliers.Trial(routing, c.site, c.kind(), retryable, unusable)
 	if c.trial.ProxyID() == "" {
 		c.trial = c.s.outliers.SiteTrial(routing, c.site, c.kind(), retryable, unusable)
 	}

@@ -105,13 +105,23 @@ func (c *client) sessionKey(routing *worker.Routing) sessionKey {
 	return sessionKey{routing.Name, c.identity(), session}
 }
 
+// isSticky reports whether the request belongs to a session. One with an ID always does.
+func (c *client) isSticky(routing *worker.Routing) bool {
+	return c.session != "" || routing.Stickiness.GetMode() != controlplanev1.Stickiness_MODE_UNSPECIFIED
+}
+
+// loggedIn reports whether the site may have tied the request's credentials to the session's exit.
+func (c *client) loggedIn(routing *worker.Routing) bool {
+	return c.credentials != 0 && c.isSticky(routing)
+}
+
 // withBinding calls do under the lock with the request's binding, which may be nil. It
-// does nothing if the request is not sticky. A named session is always sticky.
+// does nothing if the request is not sticky.
 func (c *client) withBinding(routing *worker.Routing, do func(b *binding, strict bool)) (isSticky bool) {
-	mode := routing.Stickiness.GetMode()
-	if mode == controlplanev1.Stickiness_MODE_UNSPECIFIED && c.session == "" {
+	if !c.isSticky(routing) {
 		return false
 	}
+	mode := routing.Stickiness.GetMode()
 	c.s.sticky.mu.Lock()
 	defer c.s.sticky.mu.Unlock()
 	do(c.s.sticky.find(c.sessionKey(routing), routing.Stickiness), mode == controlplanev1.Stickiness_MODE_STRICT)
@@ -167,9 +177,9 @@ func (c *client) chooseSticky(routing *worker.Routing, b *binding, strict bool) 
 	return lease, why
 }
 
-// waitOrMove keeps a session on its paused proxy if the request can wait for it.
+// waitOrMove keeps a session on its paused proxy if the request can wait for it, or has a login to lose.
 func (c *client) waitOrMove(routing *worker.Routing, b *binding, strict bool) (Lease, shortage) {
-	if strict || c.paced.mayWait(routing, c.paced.delay.For) {
+	if strict || c.loggedIn(routing) || c.paced.mayWait(routing, c.paced.delay.For) {
 		return nil, allPaused
 	}
 	return c.rebind(routing, b), allPaused

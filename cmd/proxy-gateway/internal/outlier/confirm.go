@@ -47,7 +47,10 @@ func (s *suspect) refutedBy(res *Result) bool {
 	evaluated := s.excused && s.outlasted
 	unrelated := s.methodOnly && res.Method != s.method
 	stillRefused := s.last.Cause == Ban && !res.Proof
-	return !evaluated && !unrelated && !stillRefused && s.failed(res.Page, res.Request)
+	if evaluated || unrelated || stillRefused {
+		return false
+	}
+	return s.failed(res.Page, res.Request)
 }
 
 func (s *suspect) failed(page, request uint64) bool {

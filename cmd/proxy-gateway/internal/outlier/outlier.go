@@ -159,8 +159,13 @@ func (d *Detector) Trial(routing *worker.Routing, host string, kind Kind, retrya
 		if now.Before(r.until) {
 			break
 		}
-		preferred := retryable && !slices.Contains(r.failedAt, host)
-		if d.ripe(r, kind, preferred, now) && !skip(k.proxyID) {
+		pair := d.records[key{k.proxyID, routing.Name, host}]
+		suspended := pair != nil && pair.out
+		if suspended && now.Before(pair.until) {
+			continue
+		}
+		doubtful := suspended || slices.Contains(r.failedAt, host) || slices.Contains(routing.Whole().DeniedAt[host], k.proxyID)
+		if d.ripe(r, kind, retryable && !doubtful, now) && !skip(k.proxyID) {
 			if r.onTrial, rot.skip = true, trialSpacing-1; rot.traffic[kind].debt > waryDebt {
 				rot.skip *= 3 // untried proxies are the better prospects
 			}

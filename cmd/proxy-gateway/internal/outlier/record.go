@@ -69,7 +69,8 @@ type Result struct {
 // Record evaluates a finished request. It returns the failures to report, each with a
 // verdict, and whether the successful attempt ended an ejection.
 func (d *Detector) Record(res *Result) (failures []worker.Outcome, restored bool) {
-	if len(res.Failures) == 0 && !d.tracking.Load() && (!res.Proof || d.stillProven(res)) {
+	quiet := len(res.Failures) == 0 && !d.tracking.Load()
+	if quiet && (!res.Proof || d.stillProven(res)) {
 		return nil, false
 	}
 	d.mu.Lock()

@@ -52,7 +52,8 @@ func TestRetryAfterPausesEachExit(t *testing.T) {
 			p.crawl(site, 1)
 			refused = append(refused, site.takeLog()[http.StatusTooManyRequests]...)
 		}
-		if slices.Sort(refused); !slices.Equal(refused, allExits) {
+		slices.Sort(refused)
+		if !slices.Equal(refused, allExits) {
 			t.Errorf("the site sent 429 to exits %v, want each once", refused)
 		}
 		p.expectHeldBack(site)
