@@ -233,6 +233,9 @@ func checkNumbers(at string, o *controlplanev1.HealthObservation) error {
 	if _, known := controlplanev1.ErrorClass_name[int32(o.GetErrorClass())]; !known {
 		return refusal.Field(at+"error_class", "has unknown value %d", o.GetErrorClass())
 	}
+	if _, known := controlplanev1.SiteFailure_name[int32(o.GetSiteFailure())]; !known {
+		return refusal.Field(at+"site_failure", "has unknown value %d", o.GetSiteFailure())
+	}
 	if _, known := controlplanev1.Proxy_Protocol_name[int32(o.GetProtocol())]; !known {
 		return refusal.Field(at+"protocol", "has unknown value %d", o.GetProtocol())
 	}
