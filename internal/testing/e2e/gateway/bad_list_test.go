@@ -181,11 +181,19 @@ func deadSocket(t *testing.T, full bool) string {
 }
 
 // startList starts 900 bad proxies, sorted by kind, and then 100 working ones. It also returns
-// how many of them are certain to pass the host's checks.
-func startList(t *testing.T, targets ...string) (list []*listedProxy, admitted int) {
+// how many of them are certain to pass the host's checks. If a kind has the name only, all bad
+// ones are of that kind.
+func startList(t *testing.T, only string, targets ...string) (list []*listedProxy, admitted int) {
 	random := rand.New(rand.NewPCG(35, 1))
 	for range 900 {
 		list = append(list, &listedProxy{kind: random.IntN(len(badKinds)), passesChecks: random.IntN(3) > 0})
+	}
+	for i, kind := range badKinds {
+		for _, p := range list {
+			if kind.name == only {
+				p.kind = i
+			}
+		}
 	}
 	slices.SortStableFunc(list, func(a, b *listedProxy) int { return a.kind - b.kind })
 	for range 100 {
@@ -283,14 +291,14 @@ func (r *tally) String() string {
 // first 30 s, and a closed connection for a timeout.
 func TestMostlyBadList(t *testing.T) {
 	systest.Long(t)
-	for _, order := range []string{"sorted", "shuffled"} {
+	for _, order := range []string{"sorted", "shuffled", "403"} {
 		t.Run(order, func(t *testing.T) {
 			t.Parallel()
 			hello := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") })
 			secure, plain, dead := httptest.NewTLSServer(hello), systest.Serve(t, hello), deadSocket(t, false)
 			t.Cleanup(secure.Close)
-			list, admitted := startList(t, secure.Listener.Addr().String(), plain, dead)
-			if order == "shuffled" {
+			list, admitted := startList(t, order, secure.Listener.Addr().String(), plain, dead)
+			if order != "sorted" {
 				rand.New(rand.NewPCG(35, 2)).Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
 			}
 			var lines strings.Builder
@@ -317,6 +325,9 @@ func TestMostlyBadList(t *testing.T) {
 				},
 			}}
 			urls := []string{secure.URL, "http://" + plain}
+			if order == "403" { // without tunnels, it looks like a site's refusal
+				urls = urls[1:]
+			}
 
 			timeout, n := 5*time.Second, int(20*realTime.Seconds())
 			var warmUp sync.WaitGroup
