@@ -33,8 +33,8 @@ func TestProcess(t *testing.T) {
 	if got := g.request(url.UserPassword("alice", "pass")); got.status != 200 || got.body != "hello shop.example" {
 		t.Errorf("with a login: %+v", got)
 	}
-	if got := g.request(nil); got.status != 407 {
-		t.Errorf("without a login: %+v", got)
+	if got := g.request(url.UserPassword("alice", "wrong")); got.status != 407 {
+		t.Errorf("with a wrong password: %+v", got)
 	}
 	host.await(t, "the outcomes of both requests", func() bool {
 		if len(host.outcomes) != 2 {
