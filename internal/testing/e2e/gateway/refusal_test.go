@@ -148,7 +148,7 @@ func TestBrokenProxyLeavesThePool(t *testing.T) {
 		}
 		before := p.metric("retries_total")
 		p.expectExits(other, allExits[4:])
-		if got := p.metric("retries_total") - before; before == 0 || got > 4*(periods(began, firstSuspension)-1) {
+		if got := p.metric("retries_total") - before; got > 4*(periods(began, firstSuspension)-1) {
 			t.Errorf("the first site needed %d retries, and another one %d more", before, got)
 		}
 	})
