@@ -3,16 +3,10 @@ package testrun
 import (
 	"cmp"
 	"encoding/base64"
-	"encoding/json"
-	"maps"
 	"net/http"
-	"net/url"
 	"regexp"
-	"slices"
 	"strings"
 	"sync"
-
-	"github.com/charmbracelet/x/ansi"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/site/container"
 	"github.com/dodona-project/dodona/cmd/dona/internal/site/envflags"
@@ -99,13 +93,12 @@ func (s *secrets) addVariable(name, value string) {
 // isShortWord reports whether a value is likely a part of names, as with SESSION_DRIVER=file.
 func isShortWord(value string) bool { return len(value) < minValue && oneWord.MatchString(value) }
 
-// add also covers the forms in which a request carries a text.
+// add also covers the text in base64.
 func (s *secrets) add(text string, kind secret) {
 	if len(text) < minSecret || notASecret.MatchString(text) {
 		return
 	}
-	quoted, _ := json.Marshal(text) // cannot fail for a string
-	for _, form := range []string{text, url.QueryEscape(text), string(quoted[1 : len(quoted)-1]), base64.RawStdEncoding.EncodeToString([]byte(text))} {
+	for _, form := range []string{text, base64.RawStdEncoding.EncodeToString([]byte(text))} {
 		known := s.known[form]
 		s.known[form] = secret{cmp.Or(known.label, kind.label), known.inNames || kind.inNames, known.inFragment || kind.inFragment}
 	}
@@ -147,70 +140,4 @@ func credentials(name, value string) (found []string) {
 	}
 	_, password, _ := (&http.Request{Header: http.Header{"Authorization": {value}}}).BasicAuth()
 	return []string{value[strings.LastIndexByte(value, ' ')+1:], password}
-}
-
-// A masker replaces the secrets that were known when it was made.
-type masker struct {
-	names, messages *strings.Replacer
-	fragments       map[string]bool
-}
-
-func (s *secrets) masker() *masker {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	m := &masker{fragments: map[string]bool{}}
-	var names, messages []string
-	longestFirst := func(a, b string) int { return cmp.Or(cmp.Compare(len(b), len(a)), cmp.Compare(a, b)) }
-	for _, text := range slices.SortedFunc(maps.Keys(s.known), longestFirst) {
-		kind := s.known[text]
-		messages = append(messages, text, kind.label)
-		if kind.inNames {
-			names = append(names, text, kind.label)
-		}
-		for i := 0; kind.inFragment && i+fragment <= len(text); i++ {
-			m.fragments[text[i:i+fragment]] = true
-		}
-	}
-	m.names, m.messages = strings.NewReplacer(names...), strings.NewReplacer(messages...)
-	return m
-}
-
-func (m *masker) name(text string) string {
-	return maskTokens(m.names.Replace(text))
-}
-
-func (m *masker) message(text string) string {
-	if len(text) > maxMessage { // without the word that is cut
-		text = text[:max(0, strings.LastIndexAny(text[:maxMessage], " \n\"'"))]
-	}
-	text = m.maskFragments(m.messages.Replace(ansi.Strip(text)))
-	return headerLine.ReplaceAllString(maskTokens(text), "${1}"+hidden)
-}
-
-// maskTokens masks JSON web tokens and the values of Authorization, but not "basic authentication".
-func maskTokens(text string) string {
-	return token.ReplaceAllStringFunc(text, func(match string) string {
-		start := strings.LastIndexByte(match, ' ') + 1
-		if oneWord.MatchString(match[start:]) {
-			return match
-		}
-		return match[:start] + hidden
-	})
-}
-
-func (m *masker) maskFragments(text string) string {
-	var out strings.Builder
-	maskedUntil := -1
-	for i := range len(text) {
-		if i+fragment <= len(text) && m.fragments[text[i:i+fragment]] {
-			if i > maskedUntil {
-				out.WriteString(hidden)
-			}
-			maskedUntil = i + fragment
-		}
-		if i >= maskedUntil {
-			out.WriteByte(text[i])
-		}
-	}
-	return out.String()
 }
