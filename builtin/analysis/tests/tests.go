@@ -15,7 +15,7 @@ import (
 )
 
 // maxListed keeps the evidence within its limit of 64 KiB.
-const maxListed = 40
+const maxListed = 24
 
 // evidence enters the audit log, so it has names but not the message.
 type evidence struct {
@@ -24,6 +24,8 @@ type evidence struct {
 	Regressions testList `json:"regressions"`
 	Failing     testList `json:"failing_on_both"`
 	Flaky       testList `json:"flaky"`
+	Unmatched   testList `json:"not_run_on_stable"`
+	Ambiguous   testList `json:"ambiguous"`
 }
 
 type testList struct {
@@ -48,6 +50,7 @@ func Evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Evalu
 	encoder.SetEscapeHTML(false) // every name has a ">"
 	err := encoder.Encode(evidence{
 		Runs: len(req.Tests.Runs), Passed: e.Passed, Regressions: listOf(e.Regressions), Failing: listOf(e.Failing), Flaky: listOf(e.Flaky),
+		Unmatched: listOf(e.Unmatched), Ambiguous: listOf(e.Ambiguous),
 	})
 	reply.Evidence = text.Bytes()
 	return reply, err

@@ -2,8 +2,6 @@ package releasetests
 
 import (
 	"cmp"
-	"fmt"
-	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -26,7 +24,7 @@ const (
 type Run struct {
 	Cases    []Case // in the report's order
 	Problem  donav1.TestRun_Problem
-	Message  string // explains a problem, or a run without a pass or a request: the end of the output, say
+	Message  string // explains a problem, or results without a message: the end of the output, say
 	ExitCode int
 	Requests int // that the command sent to {url}
 	Duration time.Duration
@@ -35,28 +33,33 @@ type Run struct {
 // A Case is one testcase of a report. A name may repeat.
 type Case struct {
 	Suite, Name string
+	File        string // optional; it tells cases of one name apart
 	Outcome     donav1.TestCase_Outcome
 	Message     string // of a failure
+	Signature   string // optional: Message without what differs between runs; only for comparisons
 }
 
 // Collect calls run for the old version and then for the new one, and for both again if a test has
 // regressed. It stops as soon as no verdict is possible. The results pass Validate. The only error
 // is that of run, which should return one only if it was cancelled.
 func Collect(run func(Version) (Run, error)) (*donav1.TestResults, error) {
-	t := table{results: &donav1.TestResults{}, byName: map[string]*donav1.TestCase{}, messages: map[*donav1.TestCase]string{}}
+	var runs []Run
 	for {
-		version := Version(len(t.results.Runs) % 2)
-		latest, err := run(version)
+		latest, err := run(Version(len(runs) % 2))
 		if err != nil {
 			return nil, err
 		}
-		t.add(version, latest)
+		if len(latest.Cases) > MaxTests {
+			latest.Problem, latest.Cases = donav1.TestRun_PROBLEM_TOO_LARGE, nil
+		}
+		runs = append(runs, latest)
+		t := newTable(runs)
 		if obstacle(t.results, "", "") != "" {
 			t.results.Message = cleanMessage(cmp.Or(latest.Message, firstMessage(latest.Cases)))
 			return t.results, nil
 		}
 		if !needsRun(t.results) {
-			t.quoteFirstFailure()
+			t.quoteFirstFailure(latest.Message)
 			return t.results, nil
 		}
 	}
@@ -69,7 +72,16 @@ type table struct {
 	messages map[*donav1.TestCase]string // of each test's first failure on the new version
 }
 
-func (t *table) add(version Version, run Run) {
+// newTable starts over after each run, which may show that a name is not unique.
+func newTable(runs []Run) *table {
+	t := &table{results: &donav1.TestResults{}, byName: map[string]*donav1.TestCase{}, messages: map[*donav1.TestCase]string{}}
+	for i, cases := range identify(runs) {
+		t.add(Version(i%2), runs[i], cases)
+	}
+	return t
+}
+
+func (t *table) add(version Version, run Run, cases []Case) {
 	record := &donav1.TestRun{
 		Problem: run.Problem, ExitCode: int32(run.ExitCode), Requests: uint32(run.Requests), DurationMs: uint32(run.Duration.Milliseconds()),
 	}
@@ -81,17 +93,15 @@ func (t *table) add(version Version, run Run) {
 	if run.Problem != donav1.TestRun_PROBLEM_UNSPECIFIED {
 		return
 	}
-	if len(run.Cases) <= MaxTests {
-		for _, c := range numbered(run.Cases) {
-			test := t.row(c)
-			test.Outcomes[index] = c.Outcome
-			if version == New && c.Outcome == failed {
-				t.messages[test] = cmp.Or(t.messages[test], c.Message)
-			}
+	for _, c := range cases {
+		test := t.row(c)
+		test.Outcomes[index] = c.Outcome
+		if version == New && c.Outcome == failed {
+			t.messages[test] = cmp.Or(t.messages[test], c.Message)
 		}
 	}
 	const reserved = 2 * MaxMessageBytes // for the message and its test's name
-	if max(len(run.Cases), len(t.results.Tests)) > MaxTests || proto.Size(t.results) > MaxResultsBytes-reserved {
+	if len(t.results.Tests) > MaxTests || proto.Size(t.results) > MaxResultsBytes-reserved {
 		record.Problem, t.results.Tests = donav1.TestRun_PROBLEM_TOO_LARGE, nil
 	}
 }
@@ -107,33 +117,23 @@ func (t *table) row(c Case) *donav1.TestCase {
 	return test
 }
 
-func (t *table) quoteFirstFailure() {
-	for _, test := range Evaluate(t.results, "", "").Regressions {
+// quoteFirstFailure quotes the output of the last run if no regression has a message.
+func (t *table) quoteFirstFailure(output string) {
+	regressions := Evaluate(t.results, "", "").Regressions
+	for _, test := range regressions {
 		if message := cleanMessage(t.messages[test]); message != "" {
 			t.results.Message, t.results.MessageTest = message, Name(test)
 			return
 		}
 	}
-}
-
-// numbered cleans the names, and makes them distinct. Among cases of one name, the passes get the
-// lowest numbers. So a name regresses if it passes less often, in whatever order the runner lists it.
-func numbered(cases []Case) []Case {
-	cases = slices.Clone(cases)
-	places := map[string][]int{}
-	for i := range cases {
-		c := &cases[i]
-		c.Suite, c.Name = cleanName(c.Suite, MaxSuiteBytes), cmp.Or(cleanName(c.Name, MaxNameBytes), "(unnamed)")
-		name := Name(&donav1.TestCase{Suite: c.Suite, Name: c.Name})
-		places[name] = append(places[name], i)
+	if len(regressions) == 0 {
+		return
 	}
-	for _, same := range places {
-		slices.SortStableFunc(same, func(a, b int) int { return cmp.Compare(cases[a].Outcome, cases[b].Outcome) })
-		for n, i := range same[1:] {
-			cases[i].Name = cleanName(fmt.Sprintf("%s #%d", cases[i].Name, n+2), MaxNameBytes)
-		}
+	message := Reason(regressions[0])
+	if output != "" {
+		message += " The output ends with:\n" + output
 	}
-	return cases
+	t.results.Message, t.results.MessageTest = cleanMessage(message), Name(regressions[0])
 }
 
 func firstMessage(cases []Case) string {

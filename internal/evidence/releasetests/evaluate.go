@@ -3,14 +3,16 @@ package releasetests
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 const (
-	absent = donav1.TestCase_OUTCOME_UNSPECIFIED
-	passed = donav1.TestCase_OUTCOME_PASSED
-	failed = donav1.TestCase_OUTCOME_FAILED
+	absent  = donav1.TestCase_OUTCOME_UNSPECIFIED
+	passed  = donav1.TestCase_OUTCOME_PASSED
+	failed  = donav1.TestCase_OUTCOME_FAILED
+	skipped = donav1.TestCase_OUTCOME_SKIPPED
 
 	// maxListed limits each list of a summary.
 	maxListed = 100
@@ -20,13 +22,17 @@ const (
 type Evaluation struct {
 	Verdict donav1.Verdict
 	// Detail is one line, such as "28 tests in 3 suites pass on v2 and not on v3; 2 fail on both". It
-	// has neither a test's name nor the message.
+	// names only tests that were not compared, and never has the message.
 	Detail string
 
 	Passed      int                // on both versions, in every run
 	Regressions []*donav1.TestCase // they pass on the old version and not on the new one, in both rounds
 	Failing     []*donav1.TestCase // they fail in every run
 	Flaky       []*donav1.TestCase // they regress in only one round
+
+	// A regression may hide in these.
+	Unmatched []*donav1.TestCase // they fail on the new version, and did not run on the old one
+	Ambiguous []*donav1.TestCase // they do not pass, and cannot be told from a test that does
 }
 
 // Evaluate decides on results, which may be nil or invalid. A test that fails, is skipped or is
@@ -57,6 +63,10 @@ func Evaluate(results *donav1.TestResults, oldName, newName string) Evaluation {
 			e.Flaky = append(e.Flaky, test)
 		case always(test, passed):
 			e.Passed++
+		case strings.HasSuffix(test.Name, unorderedSuffix) && !slices.Contains(test.Outcomes, passed):
+			e.Ambiguous = append(e.Ambiguous, test)
+		case slices.Contains(test.Outcomes, failed) && !ranOnOld(test):
+			e.Unmatched = append(e.Unmatched, test)
 		case always(test, failed):
 			e.Failing = append(e.Failing, test)
 		}
@@ -76,6 +86,33 @@ func regressedRounds(test *donav1.TestCase) (rounds int) {
 		}
 	}
 	return rounds
+}
+
+func ranOnOld(test *donav1.TestCase) bool {
+	for i := 0; i < len(test.Outcomes); i += 2 {
+		if test.Outcomes[i] == passed || test.Outcomes[i] == failed {
+			return true
+		}
+	}
+	return false
+}
+
+func lastOutcome(test *donav1.TestCase) donav1.TestCase_Outcome {
+	return test.Outcomes[len(test.Outcomes)-1]
+}
+
+// HasRun reports whether a regression was executed in the last run.
+func HasRun(regression *donav1.TestCase) bool { return lastOutcome(regression) == failed }
+
+// Reason is a sentence that explains a regression without a message.
+func Reason(regression *donav1.TestCase) string {
+	switch lastOutcome(regression) {
+	case absent:
+		return "The test is absent from the new version's report."
+	case skipped:
+		return "The test is skipped on the new version."
+	}
+	return "The test fails without a message."
 }
 
 func always(test *donav1.TestCase, outcome donav1.TestCase_Outcome) bool {
@@ -134,13 +171,51 @@ func (e Evaluation) describe(oldName, newName string) string {
 		if suites := len(Suites(e.Regressions)); n > 1 && suites > 0 {
 			subject = fmt.Sprintf("%d tests in %s pass", n, count(suites, "suite", "suites"))
 		}
-		text = fmt.Sprintf("%s on %s and not on %s", subject, oldName, newName)
+		text = fmt.Sprintf("%s on %s and not on %s", subject, oldName, newName) + describeNotRun(e.Regressions)
 	}
 	if n := len(e.Failing); n > 0 {
 		text += "; " + count(n, "fails", "fail") + " on both"
 	}
 	if n := len(e.Flaky); n > 0 {
 		text += "; " + count(n, "is", "are") + " flaky"
+	}
+	if n := len(e.Unmatched); n > 0 {
+		text += fmt.Sprintf("; %s on %s and did not run on %s (%s)", count(n, "fails", "fail"), newName, oldName, examples(e.Unmatched))
+	}
+	if n := len(e.Ambiguous); n > 0 {
+		const one, many = "may hide a regression until it has a name of its own", "may hide a regression until they have names of their own"
+		text += fmt.Sprintf("; %s (%s)", count(n, one, many), examples(e.Ambiguous))
+	}
+	return text
+}
+
+func describeNotRun(regressions []*donav1.TestCase) string {
+	counts := map[donav1.TestCase_Outcome]int{}
+	for _, test := range regressions {
+		counts[lastOutcome(test)]++
+	}
+	var parts []string
+	if n := counts[absent]; n > 0 {
+		parts = append(parts, count(n, "is", "are")+" absent from the report")
+	}
+	if n := counts[skipped]; n > 0 {
+		parts = append(parts, count(n, "is", "are")+" skipped")
+	}
+	if len(parts) == 0 {
+		return ""
+	}
+	return ", where " + strings.Join(parts, " and ")
+}
+
+// examples names the first test, and as many more as keep a detail short.
+func examples(tests []*donav1.TestCase) string {
+	const budget = 100
+	text := Name(tests[0])
+	for i, name := range Names(tests[1:]) {
+		if len(text)+len(name) > budget {
+			return fmt.Sprintf("%s, and %d more", text, len(tests)-1-i)
+		}
+		text += ", " + name
 	}
 	return text
 }

@@ -10,10 +10,10 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-// runOf reads cases such as "a+ b- c~", which pass, fail and are skipped.
+// runOf reads cases such as "a+ b- c~", which pass, fail and are skipped. "a@x.js:why-" has a file and a message.
 func runOf(text string) releasetests.Run {
 	outcomes := map[byte]donav1.TestCase_Outcome{'+': donav1.TestCase_OUTCOME_PASSED, '-': donav1.TestCase_OUTCOME_FAILED, '~': donav1.TestCase_OUTCOME_SKIPPED}
-	run := releasetests.Run{Requests: 1, ExitCode: 1}
+	run := releasetests.Run{Requests: 1, ExitCode: 1, Message: "output"}
 	switch text {
 	case "crash":
 		return releasetests.Run{Problem: donav1.TestRun_PROBLEM_NO_REPORT, Message: "boom"}
@@ -22,7 +22,12 @@ func runOf(text string) releasetests.Run {
 	}
 	for word := range strings.FieldsSeq(text) {
 		name, mark := word[:len(word)-1], word[len(word)-1]
-		run.Cases = append(run.Cases, releasetests.Case{Suite: "S", Name: name, Outcome: outcomes[mark], Message: name + " failed"})
+		name, message, hasMessage := strings.Cut(name, ":")
+		name, file, _ := strings.Cut(name, "@")
+		if !hasMessage {
+			message = name + " failed"
+		}
+		run.Cases = append(run.Cases, releasetests.Case{Suite: "S", Name: name, File: file, Outcome: outcomes[mark], Message: message})
 	}
 	return run
 }
@@ -48,19 +53,31 @@ func collect(t *testing.T, runs ...releasetests.Run) *donav1.TestResults {
 }
 
 func TestVerdicts(t *testing.T) {
+	const doubt = "1 may hide a regression until it has a name of its own (S > a #2 in any order) []"
 	for _, c := range []struct{ name, runs, want, message string }{
 		{"healthy", "a+ b-|a+ b-", "PASS 1 test passes on v1 and v2; 1 fails on both []", ""},
 		{"a new feature", "a+ b-|a+ b+ c+", "PASS 1 test passes on v1 and v2 []", ""},
-		{"absent, skipped and failed", "a+ b+ c+|b~ c-|a+ b+ c+|b~ c-", "BREACH 3 tests in 1 suite pass on v1 and not on v2 [S > a S > b S > c]", "c failed"},
+		{"absent, skipped and failed", "a+ b+ c+|b~ c-|a+ b+ c+|b~ c-", "BREACH 3 tests in 1 suite pass on v1 and not on v2, where 1 is absent from the report and 1 is skipped [S > a S > b S > c]", "c failed"},
 		{"flaky on the new version", "a+ b+|a+ b-|a+ b+|a+ b+", "PASS 1 test passes on v1 and v2; 1 is flaky []", ""},
 		{"works only once", "a+ b+|a+ b-|a+ b-|a+ b-", "PASS 1 test passes on v1 and v2; 1 is flaky []", ""},
-		{"a name twice, in any order", "a+ a-|a- a+", "PASS 1 test passes on v1 and v2; 1 fails on both []", ""},
+		{"absent", "a+ b+|a+|a+ b+|a+", "BREACH 1 test passes on v1 and not on v2, where 1 is absent from the report [S > b]", "The test is absent from the new version's report. The output ends with:\noutput"},
+		{"skipped", "a+|a~|a+|a~", "BREACH", "The test is skipped on the new version. The output ends with:\noutput"},
+		{"no message", "a+|a:-|a+|a:-", "BREACH", "The test fails without a message. The output ends with:\noutput"},
+		{"the old run stops early", "a+ b- d~|a+ b+ c- d-", "PASS 1 test passes on v1 and v2; 2 fail on v2 and did not run on v1 (S > d, S > c) []", ""},
+		{"a name in two files", "a@1/x+ a@1/y-|a@2/y+ a@2/x-|a@3/x+ a@3/y-|a@4/x- a@4/y+", "BREACH 1 test passes on v1 and not on v2 [S > a (x)]", "a failed"},
+		{"one of two files is absent", "a@p/x+ a@q/x+|a@q/x+ b:b-|a@p/x+ a@q/x+|a@q/x+", "BREACH 1 test passes on v1 and not on v2, where 1 is absent from the report; 1 fails on v2 and did not run on v1 (S > b) [S > a (p/x)]", "The test is absent from the new version's report. The output ends with:\noutput"},
+		{"a name twice, with opposite results", "a+ a:x-|a:y- a+|a+ a:x-|a:y- a+", "BREACH 1 test passes on v1 and not on v2 [S > a]", "y"},
+		{"a name twice, and one always fails", "a:x- a+|a:x- a:y-|a:x- a+|a:x- a:y-", "BREACH 1 test passes on v1 and not on v2; 1 fails on both [S > a #2]", "y"},
+		{"the same in a varying order", "b+ a:x- a+|a:x- a:y- b+|b+ a+ a:x-|b+ a:x- a:y-", "BREACH 1 test passes on v1 and not on v2; ", "y"},
+		{"a failure moves", "a+ a-|a- a+", "PASS 1 test passes on v1 and v2; " + doubt, ""},
+		{"the suite is shuffled", "b+ a+ a:x-|a:y- a+ b+", "PASS 2 tests pass on v1 and v2; " + doubt, ""},
+		{"the order varies on one version", "a+ a:w-|a:x- a+|a:y- a+|a:z- a+", "PASS 1 test passes on v1 and v2; " + doubt, ""},
 		{"one of two with a name", "a+ a+|a- a+|a+ a+|a+ a-", "BREACH 1 test passes on v1 and not on v2 [S > a #2]", "a failed"},
 		{"random names", "a+|b+|c+|d+", "MISSING no test gave the same result twice, so nothing was compared []", ""},
-		{"no pass on the old version", "a-", "MISSING no test passed on v1", "a failed"},
-		{"none in the second round", "a+|a-|a-", "MISSING no test passed on v1", "a failed"},
+		{"no pass on the old version", "a-", "MISSING no test passed on v1", "output"},
+		{"none in the second round", "a+|a-|a-", "MISSING no test passed on v1", "output"},
 		{"a crash on the new version", "a+|crash", "MISSING the test command wrote no report for v2", "boom"},
-		{"another target", "idle", "MISSING the test command sent no request to v1", ""},
+		{"another target", "idle", "MISSING the test command sent no request to v1", "output"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var runs []releasetests.Run
@@ -74,6 +91,14 @@ func TestVerdicts(t *testing.T) {
 				t.Errorf("got %s, with the message %q", got, results.Message)
 			}
 		})
+	}
+}
+
+func TestWithoutOutputAFailureIsQuoted(t *testing.T) {
+	run := runOf("a-")
+	run.Message = ""
+	if got := collect(t, run).Message; got != "a failed" {
+		t.Errorf("got %q", got)
 	}
 }
 

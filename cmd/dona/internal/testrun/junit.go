@@ -69,7 +69,7 @@ func appendCases(cases []releasetests.Case, report []byte) ([]releasetests.Case,
 		case kind == "testsuites":
 			hasRoot, suites = true, append(suites, "")
 		case kind == "testsuite":
-			hasRoot, suites = true, append(suites, nameOf(element))
+			hasRoot, suites = true, append(suites, attributeOf(element, "name"))
 		case !hasRoot:
 			return cases, errNotJUnit
 		case kind != "testcase":
@@ -79,7 +79,7 @@ func appendCases(cases []releasetests.Case, report []byte) ([]releasetests.Case,
 		default:
 			var test junit.Testcase
 			err = decoder.DecodeElement(&test, &element)
-			cases = appendCase(cases, suites, &test)
+			cases = appendCase(cases, suites, attributeOf(element, "file"), &test)
 		}
 		if err != nil {
 			return cases, err
@@ -110,9 +110,9 @@ func decode(report []byte) []byte {
 	}, text)
 }
 
-func nameOf(element xml.StartElement) string {
+func attributeOf(element xml.StartElement, name string) string {
 	for _, attribute := range element.Attr {
-		if attribute.Name.Local == "name" {
+		if attribute.Name.Local == name {
 			return attribute.Value
 		}
 	}
@@ -121,8 +121,8 @@ func nameOf(element xml.StartElement) string {
 
 // appendCase keeps only the last attempt of a pytest test, whose names are unique. pytest-rerunfailures
 // lists the failed attempts before it, as if they had passed.
-func appendCase(cases []releasetests.Case, suites []string, test *junit.Testcase) []releasetests.Case {
-	c := releasetests.Case{Suite: suiteOf(suites, test), Name: test.Name, Outcome: donav1.TestCase_OUTCOME_PASSED}
+func appendCase(cases []releasetests.Case, suites []string, file string, test *junit.Testcase) []releasetests.Case {
+	c := releasetests.Case{Suite: suiteOf(suites, test), Name: test.Name, File: file, Outcome: donav1.TestCase_OUTCOME_PASSED}
 	switch failure := cmp.Or(test.Failure, test.Error); {
 	case failure != nil:
 		c.Outcome, c.Message = donav1.TestCase_OUTCOME_FAILED, messageOf(failure)

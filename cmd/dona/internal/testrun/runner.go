@@ -89,6 +89,7 @@ func (c *comparison) run(ctx context.Context, version releasetests.Version) rele
 	for i := range run.Cases {
 		test := &run.Cases[i]
 		test.Suite, test.Name, test.Message = mask.name(test.Suite), mask.name(test.Name), mask.message(test.Message)
+		test.File = mask.name(test.File)
 	}
 	return run
 }
@@ -135,7 +136,8 @@ func (c *comparison) attempt(ctx context.Context, version releasetests.Version) 
 	restore := v.restorer()
 	for i := range run.Cases {
 		test := &run.Cases[i]
-		test.Suite, test.Name = restore.Replace(test.Suite), restore.Replace(test.Name)
+		test.Suite, test.Name, test.File = restore.Replace(test.Suite), restore.Replace(test.Name), restore.Replace(test.File)
+		test.Signature = restore.Replace(test.Message)
 	}
 	return run, nil
 }

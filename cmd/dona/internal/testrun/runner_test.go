@@ -132,6 +132,23 @@ func TestDirectoryOfReportsAndAFailingExitCode(t *testing.T) {
 	}
 }
 
+func TestOneNameInTwoFiles(t *testing.T) {
+	const command = `if test $(curl -s {url}) = old; then b='<failure/>'; else a='<failure/>'; fi
+		echo "<testsuites><testcase name='t' file='/{run}/a-$API_TOKEN.js'>$a</testcase><testcase name='t' file='/{run}/b.js'>$b</testcase></testsuites>" >{report}`
+	_, e := compare(t, newRunner(t, command, "API_TOKEN=tok_1234"))
+	if got := releasetests.Names(e.Regressions); !slices.Equal(got, []string{"t (a-[API_TOKEN].js)"}) {
+		t.Errorf("the regressions are %q: %s", got, e.Detail)
+	}
+}
+
+func TestAFailureThatMovesIsNoRegression(t *testing.T) {
+	const command = `f='<failure>no user t{run} at {url}</failure>'; if test $(curl -s {url}) = old; then b=$f; else a=$f; fi
+		echo "<testsuites><testcase name='t'>$a</testcase><testcase name='t'>$b</testcase></testsuites>" >{report}`
+	if _, e := compare(t, newRunner(t, command)); len(e.Regressions) > 0 || len(e.Ambiguous) != 1 {
+		t.Errorf("got %q", e.Detail)
+	}
+}
+
 func TestUnreachableOldVersionGivesNoResult(t *testing.T) {
 	r := newRunner(t, "curl -s {url}; "+oneTest+" >{report}")
 	old := named(t, "old")

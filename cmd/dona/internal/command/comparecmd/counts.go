@@ -45,6 +45,7 @@ func (r *result) counts() []count {
 func (r *result) minorProblems() []count {
 	shown, logged := r.countErrors()
 	return nonZero(
+		count{r.Tests.uncompared(), "uncompared failing test", warn},
 		count{len(r.DeadLinks), "dead link", warn},
 		count{len(r.DeadAnchors), "dead anchor", warn},
 		count{shown, "new error message", warn},

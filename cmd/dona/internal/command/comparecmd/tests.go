@@ -28,11 +28,14 @@ type testResult struct {
 	Accepted    []string `json:"accepted"`
 	Failing     []string `json:"failing"`
 	Flaky       []string `json:"flaky"`
+	Unmatched   []string `json:"not_run_on_old"`
+	Ambiguous   []string `json:"ambiguous"`
 	Message     string   `json:"message"`
 	MessageTest string   `json:"message_test"`
 
 	accept    []string
 	elsewhere []string
+	notRun    map[string]string // by regression: why it has no failure
 }
 
 func isTestEntry(entry string) bool { return classify.IsOwnOf(releasetests.CheckName, entry) }
@@ -86,10 +89,14 @@ func testResultOf(outcome testrun.Outcome, accepted []string) *testResult {
 	t := &testResult{
 		Outcome: same, Detail: e.Detail, Passed: e.Passed, Accepted: []string{},
 		Failing: releasetests.Names(e.Failing), Flaky: releasetests.Names(e.Flaky),
+		Unmatched: releasetests.Names(e.Unmatched), Ambiguous: releasetests.Names(e.Ambiguous), notRun: map[string]string{},
 		Message: outcome.Results.GetMessage(), MessageTest: outcome.Results.GetMessageTest(), elsewhere: outcome.Elsewhere,
 	}
 	var regressions []*donav1.TestCase
 	for _, test := range e.Regressions {
+		if !releasetests.HasRun(test) {
+			t.notRun[releasetests.Name(test)] = releasetests.Reason(test)
+		}
 		if name := releasetests.Name(test); classify.Covers(accepted, testEntry(name)) {
 			t.Accepted = append(t.Accepted, name)
 		} else {
@@ -159,6 +166,14 @@ func (t *testResult) regressions() []string {
 	return t.Regressions
 }
 
+// uncompared counts the tests in which a regression may hide.
+func (t *testResult) uncompared() int {
+	if t == nil {
+		return 0
+	}
+	return len(t.Unmatched) + len(t.Ambiguous)
+}
+
 // messageLines returns the lines of the message that are not blank.
 func (t *testResult) messageLines() (lines []string) {
 	for line := range strings.Lines(t.Message) {
@@ -195,6 +210,8 @@ func (t *testResult) listings() []listing {
 		{"accepted", "Tests with an accepted regression", t.Accepted},
 		{"failing", "Tests that fail on both versions", t.Failing},
 		{"flaky", "Flaky tests", t.Flaky},
+		{"unmatched", "Tests that fail on the new version and did not run on the old one", t.Unmatched},
+		{"ambiguous", "Tests that may hide a regression until they have names of their own", t.Ambiguous},
 	}
 }
 
@@ -214,6 +231,8 @@ func (t *testResult) entries() (entries []*entry) {
 		e := &entry{category: brokenTest, title: name}
 		if name == t.MessageTest {
 			e.facts = message
+		} else if reason := t.notRun[name]; reason != "" {
+			e.facts = []fact{{neutral, reason}}
 		}
 		entries = append(entries, e)
 	}
