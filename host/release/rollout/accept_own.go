@@ -54,6 +54,8 @@ func checkEffect(tx store.ReadTx, r *statev1.Rollout, differences []string) erro
 	for i, difference := range differences {
 		reason := ""
 		switch check := checkOf(r, difference); {
+		case check == nil && lacksCheck(r, difference):
+			reason = "its rollout has no such check"
 		case check == nil:
 		case releasetests.IsCheck(check) && phaseOf(r.State) == Promoted:
 			reason = "its tests do not run after its promotion"
@@ -78,6 +80,15 @@ func checkOf(r *statev1.Rollout, difference string) *donav1.AnalysisQuery {
 		}
 	}
 	return nil
+}
+
+// lacksCheck reports whether a difference, which names none of a rollout's checks, requires one that
+// the rollout will not get. After an abort, the name is for the next rollout.
+func lacksCheck(r *statev1.Rollout, difference string) bool {
+	phase := phaseOf(r.GetState())
+	applies := phase.Live() || phase == Promoted || phase == RolledBack
+	mayGain := mayGainTests(r) && classify.IsOwnOf(releasetests.CheckName, difference)
+	return applies && classify.IsOwn(difference) && !mayGain
 }
 
 // testDifferences names every test of results that allow a verdict. Other results may be incomplete.

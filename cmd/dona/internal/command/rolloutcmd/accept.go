@@ -12,7 +12,6 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
-	"github.com/dodona-project/dodona/internal/evidence/releasetests"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	"github.com/dodona-project/dodona/internal/spec/rehearse"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -101,7 +100,7 @@ func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest
 		}
 	}
 	warnAboutAccepted(a, variant, accepted, rollout)
-	err = a.Print(st, func() []string {
+	return a.Print(st, func() []string {
 		var next string
 		if err := c.WatchVariant(request.Service, variant, func(v *donav1.VariantStatus) (bool, error) {
 			next = afterAccepting(v, rollout)
@@ -118,11 +117,6 @@ func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest
 			render.Clean(next),
 		}
 	})
-	unknown := slices.IndexFunc(request.Differences, func(difference string) bool { return lacksCheck(rollout, difference) })
-	if unknown >= 0 && err == nil {
-		return a.FailAfterResultf("NOT_FOUND", "%s names no check of the rollout of %s, so it has no effect there; see dona rollout report %s", limits.Quote(request.Differences[unknown]), variant, request.Service)
-	}
-	return err
 }
 
 // warnAboutAccepted reports differences that cover too much or too little. rollout may be nil.
@@ -135,15 +129,6 @@ func warnAboutAccepted(a *cliapp.App, variant string, accepted []string, rollout
 	if remaining := rollout.GetDifferences(); len(remaining) > 0 {
 		a.Warnf("%s has other differences, which are not accepted: %s", variant, render.Clean(render.Differences(remaining)))
 	}
-}
-
-// lacksCheck reports whether an own difference belongs to none of a rollout's checks. rollout may be nil.
-func lacksCheck(rollout *donav1.RolloutStatus, difference string) bool {
-	names := func(check *donav1.AnalysisResult) bool { return classify.IsOwnOf(check.GetName(), difference) }
-	// A pending rollout gains the check of the tests when its canary registers.
-	mayGain := rollout.GetState() == donav1.RolloutStatus_STATE_PENDING && classify.IsOwnOf(releasetests.CheckName, difference)
-	isAbsent := rollout != nil && !slices.ContainsFunc(rollout.Analysis, names)
-	return classify.IsOwn(difference) && isAbsent && !mayGain
 }
 
 // adviseAccepting prints how to accept the differences of a rollback. With --json, they are only a
