@@ -338,7 +338,37 @@ func TestReleaseTestsIgnoreARunThatLostStable(t *testing.T) {
 	h.requireGated()
 	h.register("old", "v1")
 	h.run(canary, resultsWith(t, 1))
-	h.await(rolledBack, "1 test passes on v1 and not on v2")
+	st := h.await(rolledBack, "1 test passes on v1 and not on v2")
+	if actions := st.Summary.Actions; len(actions) != 2 || actions[1].Command != "dona rollout accept web --variant v2" {
+		t.Errorf("the actions are %v", actions)
+	}
+}
+
+func TestAcceptStoresNothingIfACheckIsUnknown(t *testing.T) {
+	t.Parallel()
+	h, _ := startTested(t, nil)
+	h.register("old", "v1")
+	h.startRollout()
+	_, err := h.control(accept, "check:tests:Auth", "check:smoke:cart")
+	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "no such check") {
+		t.Errorf("got %v", err)
+	}
+	if got := h.status().Rollout.Accepted; len(got) > 0 {
+		t.Errorf("%q are accepted", got)
+	}
+	_, err = h.control(accept, "check:tests:Auth") // the canary may bring tests
+	check(t, err)
+}
+
+func TestReleaseTestsNameAFailureThatStableDidNotRun(t *testing.T) {
+	t.Parallel()
+	h, _ := startTested(t, nil)
+	h.register("old", "v1")
+	h.startRollout()
+	results := resultsWith(t, 0)
+	results.Tests[1].Outcomes[0] = donav1.TestCase_OUTCOME_UNSPECIFIED
+	h.run(h.register("new", "v2"), results)
+	h.await(progressing, "1 fails on v2 and did not run on v1 (Auth > legacy)")
 }
 
 func TestReleaseTestsStayInsideTheBoundary(t *testing.T) {

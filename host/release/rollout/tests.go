@@ -119,6 +119,9 @@ func (c Check) withTestProgress(p testrun.Progress) Check {
 	case testrun.Blocked:
 		return waiting.with(Missing, "%s; %s", p.Detail, p.Advice)
 	case testrun.Reported:
+		if c.cause == donav1.AnalysisResult_CAUSE_NOT_MEASURED {
+			c.Detail = "finished; comparing the results"
+		}
 		if c.Verdict == Missing && !c.effects.Pending && p.Advice != "" {
 			return c.with(Missing, "%s; %s", c.Detail, p.Advice)
 		}

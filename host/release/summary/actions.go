@@ -1,9 +1,11 @@
 package summary
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/dodona-project/dodona/internal/evidence/classify"
+	"github.com/dodona-project/dodona/internal/evidence/releasetests"
 	"github.com/dodona-project/dodona/internal/text/line"
 	"github.com/dodona-project/dodona/internal/text/shellword"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -52,7 +54,8 @@ func (in *Input) offerWayBack(f *finding, predecessor string) {
 // accept returns nil without differences, or if the command could not be shown as it is.
 func (in *Input) accept(label, variant string, differences ...string) *action {
 	args := []string{"--variant", variant}
-	if classify.TooManyToList(differences) {
+	isEveryRegression := releasetests.OnlyTests(in.Status) && slices.Equal(differences, in.Status.Differences)
+	if classify.TooManyToList(differences) || isEveryRegression {
 		return &action{Kind: donav1.ReleaseSummary_Action_KIND_ACCEPT, Label: label, Variant: variant, Command: in.command("accept", args...)}
 	}
 	for _, name := range differences {

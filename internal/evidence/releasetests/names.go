@@ -3,6 +3,7 @@ package releasetests
 import (
 	"fmt"
 	"hash/crc32"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -28,6 +29,14 @@ func Names(tests []*donav1.TestCase) []string {
 		names[i] = Name(test)
 	}
 	return names
+}
+
+// OnlyTests reports whether a rollout has differences, and each is a regression of its own tests. The
+// command that accepts them needs no names.
+func OnlyTests(st *donav1.RolloutStatus) bool {
+	at := slices.IndexFunc(st.GetAnalysis(), func(check *donav1.AnalysisResult) bool { return check.GetProvider() == Provider })
+	isOther := func(difference string) bool { return !classify.IsOwnOf(st.Analysis[at].Name, difference) }
+	return at >= 0 && len(st.Differences) > 0 && !slices.ContainsFunc(st.Differences, isOther)
 }
 
 // cleanName returns one printable line. A name beyond the limit ends in a checksum, which keeps it

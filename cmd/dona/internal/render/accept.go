@@ -7,6 +7,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/evidence/releasetests"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -24,7 +25,7 @@ func AcceptAdvice(st *donav1.RolloutStatus) (lines []string) {
 		}
 	}
 	command := fmt.Sprintf("  dona rollout accept %s --variant %s", st.GetService(), st.GetCanaryVariant())
-	if classify.TooManyToList(all) {
+	if classify.TooManyToList(all) || releasetests.OnlyTests(st) {
 		all = nil
 	}
 	for _, name := range all {

@@ -129,9 +129,19 @@ func TestAcceptingHidesNoOtherFailure(t *testing.T) {
 	s.fail("v3", "login")
 	s.release("v2", check+", {name: never, provider: journey, query: pass, initial_delay: 1h}")
 	s.untilPrinted("PROGRESSING", "dona rollout status web")
-	s.mustPrint(1, "names no check", "dona rollout accept web --difference check:admni:login 2>&1")
+	s.mustPrint(1, "has no such check", "dona rollout accept web --difference check:admni:login 2>&1 >out")
+	s.sh("test ! -s out")
 	s.sh("dona rollout start web --stable v1 --canary v3 --supersede --no-traffic --provider admin=journey")
 	s.expectRollback("check:admin:login")
+}
+
+func TestAPluginReceivesTheResultsOfTheTests(t *testing.T) {
+	s := newJourneySite(newSandbox(t, "curl", "node"))
+	s.Write("suite.sh", `curl -s "$1"; echo '<testsuite><testcase name="cart"/></testsuite>' >"$2"`)
+	s.Write("server.mjs", `import http from "node:http"; http.createServer((_, response) => response.end()).listen(process.env.PORT);`)
+	s.start("v4", "dona --identity id-web run web --variant v4 --test 'sh suite.sh {url} {report}' -- node server.mjs").WaitForOutput("endpoint registered")
+	s.release("v4", "{name: admin, provider: journey, query: tests, when: before-traffic}")
+	s.untilPrinted("received 2 runs; cart [OUTCOME_PASSED OUTCOME_PASSED]", "dona rollout report web")
 }
 
 func TestAPluginsDifferenceIsAcceptedAfterThePromotion(t *testing.T) {

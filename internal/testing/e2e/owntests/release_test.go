@@ -34,6 +34,15 @@ func TestRegressionIsStoppedAndThenAccepted(t *testing.T) {
 		}
 	}
 
+	for _, command := range []string{"dona rollout report web", "dona rollout watch web 2>&1 || true"} {
+		output := s.Sh("%s", command)
+		t.Log(output)
+		hasExcess := strings.Contains(output, "--difference") || strings.Contains(output, "failing_on_both")
+		if hasExcess || !strings.Contains(output, "dona rollout accept web --variant bad\n") {
+			t.Errorf("%s has the evidence as JSON, or not just the short command that accepts", command)
+		}
+	}
+
 	s.Sh("dona rollout accept web --variant bad")
 	s.launch("bad", suite, "")
 	systest.Until(s, "a visitor of the accepted version", func() bool { return strings.Contains(visit(), `"bad"`) })

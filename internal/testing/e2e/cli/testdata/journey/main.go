@@ -23,6 +23,8 @@ func evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Evalu
 		return &pluginv1.EvaluateReply{Verdict: donav1.Verdict_VERDICT_PASS, Evidence: []byte(`{"passed":true}`)}, nil
 	case req.GetQuery().GetQuery() == "picture":
 		return &pluginv1.EvaluateReply{Verdict: donav1.Verdict_VERDICT_BREACH, Evidence: []byte("\x89PNG\r\n\x1a\n\x00\x00")}, nil
+	case req.GetQuery().GetQuery() == "tests":
+		return &pluginv1.EvaluateReply{Verdict: donav1.Verdict_VERDICT_BREACH, Detail: describeTests(req.GetTests())}, nil
 	case len(req.GetCanaryAddresses()) == 0:
 		return &pluginv1.EvaluateReply{Verdict: donav1.Verdict_VERDICT_MISSING}, nil
 	}
@@ -40,4 +42,12 @@ func evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Evalu
 		Verdict: donav1.Verdict_VERDICT_BREACH, Detail: fmt.Sprintf("failed tests: %d", len(names)), Differences: names,
 		Evidence: fmt.Appendf(nil, "\x1b[31mTimeoutError\x1b[0m: no button\n```\n</textarea><em>Save</em>\npassword %s\n", os.Getenv("PASSWORD")),
 	}, nil
+}
+
+func describeTests(results *donav1.TestResults) string {
+	text := fmt.Sprintf("received %d runs", len(results.GetRuns()))
+	for _, test := range results.GetTests() {
+		text += fmt.Sprint("; ", test.GetName(), " ", test.GetOutcomes())
+	}
+	return text
 }
