@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dodona-project/dodona/builtin/internal/reach"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -16,7 +17,14 @@ const (
 )
 
 // A urlCheck fetches a request's URL, and records how far it got.
-type urlCheck func(context.Context, *pluginv1.CheckRequest, *progress) *pluginv1.CheckReply
+type urlCheck func(context.Context, *pluginv1.CheckRequest, *trace) *pluginv1.CheckReply
+
+// trace is what a request shows besides its result.
+type trace struct {
+	reached   progress
+	wantsPage bool
+	page      *page // if wanted, and the proxy could have written it
+}
 
 // progress is how far a request got.
 type progress int
@@ -33,10 +41,9 @@ const (
 // drops or resets. A handshake for another target tells them apart. Before a timeout it must
 // overlap with the request, which may use all of the check's time.
 func (k *check) checkURL(ctx context.Context, req *pluginv1.CheckRequest, run urlCheck) *pluginv1.CheckReply {
-	var reached progress
 	// A new proxy must pass, whatever the cause of a failure.
 	if k.guessed || req.GetProxy().GetHealth() == controlplanev1.Health_HEALTH_UNSPECIFIED {
-		reply := run(ctx, req, &reached)
+		reply := run(ctx, req, new(trace))
 		reply.SiteFailure = proxyFailure
 		return reply
 	}
@@ -51,9 +58,15 @@ func (k *check) checkURL(ctx context.Context, req *pluginv1.CheckRequest, run ur
 	if end, ok := ctx.Deadline(); ok {
 		defer time.AfterFunc(time.Until(end)/2, func() { handshake() }).Stop()
 	}
-	reply := run(ctx, req, &reached)
+	t := trace{wantsPage: true}
+	reply := run(ctx, req, &t)
+	rejectsLogin := reply.ErrorClass == controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH
+	if t.page != nil && !rejectsLogin && k.isOwnPage(ctx, req, t.page) {
+		// The reply has no status, which the host would take for the site's.
+		return reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROXY_STATUS, "the proxy returned %d with its own page, as it does for a host that does not exist", t.page.status)
+	}
 	if reply.Result == controlplanev1.HealthObservation_RESULT_FAILURE && reply.SiteFailure == proxyFailure {
-		reply.SiteFailure = blame(reply.ErrorClass, reached, handshake)
+		reply.SiteFailure = blame(reply.ErrorClass, t.reached, handshake)
 	}
 	return reply
 }

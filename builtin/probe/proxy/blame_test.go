@@ -1,10 +1,14 @@
 package proxy_test
 
 import (
+	"bufio"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -66,5 +70,64 @@ func TestWhoseFailureItIs(t *testing.T) {
 			}
 			s.Close()
 		}
+	}
+}
+
+func TestWhosePageItIs(t *testing.T) {
+	var requests atomic.Int32
+	notice := func(r *http.Request) string {
+		return fmt.Sprintf("Cannot fetch http://%s%s: no quota left. Request a%dF", r.Host, r.URL.RequestURI(), requests.Add(1))
+	}
+	unknown := func(r *http.Request) bool { return strings.Contains(r.Host, ".invalid") }
+	type response func(*http.Request) (int, string)
+	always := func(status int) response { return func(r *http.Request) (int, string) { return status, notice(r) } }
+	for name, c := range map[string]struct {
+		respond response
+		own     bool
+	}{
+		"402":        {always(402), true},
+		"403":        {always(403), true},
+		"429":        {always(429), true},
+		"451":        {always(451), true},
+		"empty page": {func(*http.Request) (int, string) { return 402, "" }, true},
+		"502":        {always(502), false},
+		"another page": {respond: func(r *http.Request) (int, string) {
+			if unknown(r) {
+				return 403, notice(r)
+			}
+			return 403, "No robots"
+		}},
+		"another status": {respond: func(r *http.Request) (int, string) {
+			if unknown(r) {
+				return 404, ""
+			}
+			return 403, ""
+		}},
+	} {
+		s := proxytest.Start(t, proxytest.Options{Protocol: overHTTP, Talk: func(conn net.Conn) {
+			in := bufio.NewReader(conn)
+			r, err := http.ReadRequest(in)
+			if err != nil {
+				return
+			}
+			if unknown(r) && strings.Contains(r.RequestURI, "key") {
+				t.Errorf("the query was sent to another host: %s", r.RequestURI)
+			}
+			if r.Method == http.MethodConnect { // the page takes the place of the TLS handshake
+				_, _ = io.WriteString(conn, "HTTP/1.1 200 OK\r\n\r\n")
+				_, _ = in.Peek(1)
+			}
+			status, body := c.respond(r)
+			_, _ = fmt.Fprintf(conn, "HTTP/1.1 %d No\r\nContent-Length: %d\r\n\r\n%s", status, len(body), body)
+			_, _ = io.Copy(io.Discard, in)
+		}})
+		for _, url := range []string{"http://shop.example/cart?key=abc", "https://shop.example/"} {
+			r, text := run(t, s, proxy.Config{}, long, &pluginv1.CheckRequest{Level: aim, Url: url})
+			own := r.SiteFailure == controlplanev1.SiteFailure_SITE_FAILURE_UNSPECIFIED
+			if own != c.own || own && text != "FAILURE PROXY_STATUS" {
+				t.Errorf("%s, %s: %s with %v (%s)", name, url, text, r.SiteFailure, r.Detail)
+			}
+		}
+		s.Close()
 	}
 }

@@ -27,7 +27,9 @@ const Name = "proxy"
 
 // DefaultBasicTarget is where a BASIC check asks for a tunnel to. The name exists
 // nowhere (RFC 2606): a proxy that says so has taken the credentials before.
-const DefaultBasicTarget = "dodona-check.invalid:443"
+const DefaultBasicTarget = unknownHost + ":443"
+
+const unknownHost = "dodona-check.invalid"
 
 // unreachable replaces DefaultBasicTarget for SOCKS4, which has no names. Operating systems
 // reject a TCP connection to the broadcast address without sending a packet.
@@ -146,7 +148,7 @@ func (k *check) basic(ctx context.Context) *pluginv1.CheckReply {
 		return reach.Good(0, fmt.Sprintf("the proxy accepts requests; %s", e.Err))
 	case e != nil && e.Class == controlplanev1.ErrorClass_ERROR_CLASS_RESET && k.BasicTarget == "" && k.via.Absolute():
 		// Some proxies close the connection if a CONNECT host is unknown, but report that for a GET.
-		_, bad := k.get(ctx, &pluginv1.CheckRequest{Url: "http://" + to.Name + "/"}, new(progress))
+		_, bad := k.get(ctx, &pluginv1.CheckRequest{Url: "http://" + to.Name + "/"}, new(trace))
 		if status := bad.GetStatus(); status == http.StatusNotFound || status >= 500 {
 			return reach.Good(0, fmt.Sprintf("the proxy accepts requests; it returned %d for an unknown host", status))
 		}

@@ -28,8 +28,8 @@ const maxInformational = 5 // 1xx answers before the one that counts
 const bodyPrefix = 512
 
 // egress asks for a URL that answers with the address that it sees.
-func (k *check) egress(ctx context.Context, req *pluginv1.CheckRequest, reached *progress) *pluginv1.CheckReply {
-	answer, bad := k.get(ctx, req, reached)
+func (k *check) egress(ctx context.Context, req *pluginv1.CheckRequest, t *trace) *pluginv1.CheckReply {
+	answer, bad := k.get(ctx, req, t)
 	if bad != nil {
 		return bad
 	}
@@ -38,7 +38,7 @@ func (k *check) egress(ctx context.Context, req *pluginv1.CheckRequest, reached 
 		if answer.cut != nil {
 			return failed(ctx, answer.cut)
 		}
-		*reached = badContent
+		t.reached = badContent
 		r := reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL, "the response has no address: expected a plain IP address or JSON with a field such as ip, origin, query or address")
 		r.Status = uint32(answer.status)
 		return r
@@ -50,14 +50,14 @@ func (k *check) egress(ctx context.Context, req *pluginv1.CheckRequest, reached 
 
 // target asks for a URL of a routing. Its status decides, and no redirect is followed: it
 // is the answer.
-func (k *check) target(ctx context.Context, req *pluginv1.CheckRequest, reached *progress) *pluginv1.CheckReply {
-	answer, bad := k.get(ctx, req, reached)
+func (k *check) target(ctx context.Context, req *pluginv1.CheckRequest, t *trace) *pluginv1.CheckReply {
+	answer, bad := k.get(ctx, req, t)
 	if bad != nil {
 		return bad
 	}
 	if !bytes.Contains(answer.body, []byte(k.ExpectBody)) || k.ExpectBody == "" && answer.cut != nil {
 		if k.ExpectBody != "" {
-			*reached = badContent
+			t.reached = badContent
 		}
 		if answer.cut != nil {
 			return failed(ctx, answer.cut)
@@ -78,7 +78,7 @@ type answer struct {
 
 // get asks for the request's URL through the proxy. bad is not nil when there is no
 // answer with a good status.
-func (k *check) get(ctx context.Context, req *pluginv1.CheckRequest, reached *progress) (a answer, bad *pluginv1.CheckReply) {
+func (k *check) get(ctx context.Context, req *pluginv1.CheckRequest, t *trace) (a answer, bad *pluginv1.CheckReply) {
 	u, to, err := parseURL(req.GetUrl())
 	if err != nil {
 		return a, reach.Unclear(0, "url: %s", err)
@@ -97,18 +97,21 @@ func (k *check) get(ctx context.Context, req *pluginv1.CheckRequest, reached *pr
 		return a, failed(ctx, err)
 	}
 	if !absolute {
-		*reached = atSite
+		t.reached = atSite
 	}
 	defer func() { _ = conn.Close() }()
 	defer follow(ctx, conn)()
 	conn = reach.Bound(conn)
 	if u.Scheme == "https" {
-		secured := tls.Client(conn, k.TLS.Client(to.String()))
+		raw := &recorder{Conn: conn}
+		secured := tls.Client(raw, k.TLS.Client(to.String()))
 		if err := secured.HandshakeContext(ctx); err != nil {
 			if _, invalid := errors.AsType[*tls.CertificateVerificationError](err); invalid {
-				*reached = badContent
+				t.reached = badContent
 			}
-			return a, failed(ctx, fmt.Errorf("TLS to the target: %w", err))
+			bad = failed(ctx, fmt.Errorf("TLS to the target: %w", err))
+			t.keepPlaintext(ctx, raw)
+			return a, bad
 		}
 		conn = secured
 	}
@@ -118,9 +121,12 @@ func (k *check) get(ctx context.Context, req *pluginv1.CheckRequest, reached *pr
 	}
 	defer func() { _ = resp.Body.Close() }()
 	if bad := judge(resp, req, absolute); bad != nil {
+		if u.Scheme == "http" { // the proxy cannot write a page inside TLS
+			t.keepPage(ctx, conn, resp)
+		}
 		return a, bad
 	}
-	a.status, *reached = resp.StatusCode, atSite
+	a.status, t.reached = resp.StatusCode, atSite
 	limit := int64(bodyPrefix)
 	if req.GetLevel() == controlplanev1.CheckLevel_CHECK_LEVEL_EGRESS || k.ExpectBody != "" {
 		limit = reach.MaxBytes
