@@ -75,6 +75,10 @@ func (c *Config) routingWarnings() (warnings []string) {
 		}) {
 			warnings = append(warnings, key+".upstreams: none of them is enabled")
 		}
+		if names := r.unweighted(); len(names) > 0 {
+			warnings = append(warnings, fmt.Sprintf("%s.upstreams: the weight of %s has no effect, because weights apply only within a priority; to split traffic by weight, remove the priorities or set strategy: %s",
+				key, strings.Join(names, " and "), DefaultStrategy))
+		}
 		if r.OnUnavailable == controlplanev1.OnUnavailable_ON_UNAVAILABLE_DIRECT {
 			warnings = append(warnings, key+".onUnavailable: is direct: without a proxy, targets see the gateway's own address")
 		}
@@ -83,4 +87,19 @@ func (c *Config) routingWarnings() (warnings []string) {
 		}
 	}
 	return warnings
+}
+
+// unweighted lists the upstreams whose weight is cancelled by the strategy that their priorities
+// imply, because no other upstream has the same priority.
+func (r *Routing) unweighted() (names []string) {
+	if r.StrategySet || r.Strategy != PriorityStrategy {
+		return nil
+	}
+	for _, ref := range r.Upstreams {
+		alone := !slices.ContainsFunc(r.Upstreams, func(o Ref) bool { return o.Name != ref.Name && o.Priority == ref.Priority })
+		if alone && ref.Weight > 1 {
+			names = append(names, ref.Name)
+		}
+	}
+	return names
 }
