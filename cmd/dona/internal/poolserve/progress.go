@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -40,6 +41,9 @@ func (p *progress) update(ctx context.Context) error {
 	available, excluded := u.ByState["AVAILABLE"]-u.Excluded[routingName], ""
 	if n := u.Excluded[routingName]; n > 0 {
 		excluded = fmt.Sprintf(", %d excluded by --check-url", n)
+	}
+	for _, site := range slices.Sorted(maps.Keys(u.DeniedBySite)) {
+		excluded += fmt.Sprintf("; %d of the available not used for %s", u.DeniedBySite[site], render.Clean(site))
 	}
 	p.show(&p.counts, fmt.Sprintf("proxies: %d available, %d failing, %d being checked%s", available, u.ByState["SUSPECT"]+u.ByState["UNHEALTHY"], u.ByState["NEW"], excluded))
 	switch {

@@ -226,10 +226,15 @@ func Import(r *controlplanev1.ImportProxiesResponse) []string {
 // Extraction lists what was given, with its credentials: that is what it is for.
 func (s Style) Extraction(r *controlplanev1.ExtractResponse) []string {
 	t := &table{}
-	t.add("PROXY", "USABLE UNTIL", "EXPIRES", "ID")
+	heading := []string{"PROXY", "USABLE UNTIL", "EXPIRES", "ID"}
+	if slices.ContainsFunc(r.GetProxies(), func(p *controlplanev1.ExtractedProxy) bool { return len(p.GetProxy().GetDeniedSites()) > 0 }) {
+		heading = append(heading, "FAILS AT")
+	}
+	t.add(heading...)
 	for _, p := range r.GetProxies() {
 		x := p.GetProxy()
-		t.add(Clean(proxyURL(x, p.GetCredential())), stamp(x.GetUsableUntil()), stamp(x.GetExpiresAt()), Clean(x.GetProxyId()))
+		row := []string{Clean(proxyURL(x, p.GetCredential())), stamp(x.GetUsableUntil()), stamp(x.GetExpiresAt()), Clean(x.GetProxyId()), dash(strings.Join(x.GetDeniedSites(), ", "))}
+		t.add(row[:len(heading)]...)
 	}
 	said := "extraction " + Clean(r.GetExtractionId())
 	if r.GetReplayed() {
