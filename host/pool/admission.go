@@ -32,6 +32,10 @@ func (a admission) reduce(r healthcheck.Rules, p health.Proxy, s health.Seen) he
 	if p.Health.Unadmitted {
 		a.excludeUnchecked(p.Health)
 	}
+	responded := s.Level != health.Basic && (s.Good || s.Site == siteRefused)
+	if responded && s.Counts && a.reachesNoSite(p.Health) { // its exit is back
+		p.Health.EjectedUntilMs = min(p.Health.EjectedUntilMs, s.AtMs)
+	}
 	if s.Site != proxyFailure {
 		return a.siteFailed(r, p, s)
 	}

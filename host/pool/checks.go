@@ -345,7 +345,8 @@ func (p *Pool) found(tx store.Tx, a admission, proxy *statev1.ProxyState, h heal
 	sameSites := slices.Equal(f.DeniedSites, proxy.DeniedSites) && f.ReachesNoSite == proxy.ReachesNoSite
 	sameUse := h.State == proxy.State && equalStrings(f.Denied, proxy.DeniedRoutings) && sameSites
 	sameExit := egressIP == "" || egressIP == proxy.EgressIp
-	if unchanged := sameUse && sameCause && sameExit; unchanged || h.State == ownership.New {
+	unchanged := sameUse && sameCause && sameExit
+	if unchanged || h.State == ownership.New {
 		return nil
 	}
 	return p.Find(tx, proxy.Id, f)

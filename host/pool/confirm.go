@@ -110,7 +110,8 @@ func (c *listCheck) compare(listed map[string]Listed, proxies []*statev1.ProxySt
 			others = append(others, s)
 			continue
 		}
-		if stored++; !c.add(l, s) {
+		stored++
+		if !c.add(l, s) {
 			return false
 		}
 	}

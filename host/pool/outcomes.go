@@ -95,12 +95,14 @@ func digestsOf(batches []*controlplanev1.OutcomeBatch) (digests [][]byte, err er
 // applyOutcomes updates the health of a worker's proxies from its traffic, and schedules
 // early checks of those that failed.
 func (p *Pool) applyOutcomes(tx store.Tx, have *published, worker string, outcomes []*controlplanev1.Outcome) error {
-	evidence := health.Weigh(outcomes)
-	if p.o.Checks == nil || len(evidence) == 0 {
+	evidence, suspended := health.Weigh(outcomes), p.exits.add(outcomes, tx.Now().UnixMilli())
+	if p.o.Checks == nil || len(evidence)+len(suspended) == 0 {
 		return nil
 	}
+	ids := slices.AppendSeq(slices.Collect(maps.Keys(evidence)), maps.Keys(suspended))
+	slices.Sort(ids)
 	var entries []store.Entry
-	for _, id := range slices.Sorted(maps.Keys(evidence)) {
+	for _, id := range slices.Compact(ids) {
 		if id != "" && len(id) < store.MaxKeyLen/2 {
 			entries = append(entries, store.Entry{Member: id})
 		}
@@ -119,8 +121,17 @@ func (p *Pool) applyOutcomes(tx store.Tx, have *published, worker string, outcom
 		if !ok || !have.checks(u, basicScope) && !have.checks(u, targetScope) && !have.checks(u, egressScope) || !checked(proxy.State) || proxy.Owner != worker && !u.Shared {
 			continue
 		}
-		recheck[u.Name] = append(recheck[u.Name], proxy.Id)
-		if err := p.applyEvidence(tx, have.admissionOf(u), proxy, worker, evidence[proxy.Id]); err != nil {
+		a := have.admissionOf(u)
+		e, failed := evidence[proxy.Id]
+		if failed {
+			recheck[u.Name] = append(recheck[u.Name], proxy.Id)
+		}
+		if o := p.exits.secondSite(proxy, a, suspended[proxy.Id]); o != nil && e == (health.Evidence{}) {
+			err = p.ejectDeadExit(tx, a, proxy, o)
+		} else if failed {
+			err = p.applyEvidence(tx, a, proxy, worker, e)
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -159,11 +170,14 @@ func (p *Pool) applyEvidence(tx store.Tx, a admission, proxy *statev1.ProxyState
 }
 
 func ejectionReason(worker string, o *controlplanev1.Outcome) string {
-	cause := strings.TrimPrefix(o.ErrorClass.String(), "ERROR_CLASS_")
+	return fmt.Sprintf("ejected by %s after failed requests (%s)", worker, causeOf(o))
+}
+
+func causeOf(o *controlplanev1.Outcome) string {
 	if o.Status != 0 {
-		cause = fmt.Sprint("status ", o.Status)
+		return fmt.Sprint("status ", o.Status)
 	}
-	return fmt.Sprintf("ejected by %s after failed requests (%s)", worker, cause)
+	return strings.TrimPrefix(o.ErrorClass.String(), "ERROR_CLASS_")
 }
 
 // logStateChange is called with committed records, whichever host wrote them.

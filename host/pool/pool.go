@@ -106,6 +106,7 @@ type Pool struct {
 	shared    sharedSet
 	starved   starvation
 	traffic   trafficBuffer
+	exits     exitEvidence
 	totals    *totals.Totals
 	bulk      bulkImport
 

@@ -15,9 +15,9 @@ import (
 )
 
 // This file has the rule for a URL check that fails at its site after the proxy's admission.
-// The proxy's own connection and login worked, so its state does not get worse: only a gateway
-// can find that it fails at several sites and works at none. Such a proxy is SUSPECT until a
-// trial request succeeds or a URL check gets a response.
+// The proxy's own connection and login worked, so its state does not get worse: it takes traffic
+// to find that it fails at several sites and works at none (see exitEvidence). A proxy that a
+// gateway ejects for that is SUSPECT until a trial request succeeds or a URL check gets a response.
 
 const (
 	proxyFailure    = controlplanev1.SiteFailure_SITE_FAILURE_UNSPECIFIED

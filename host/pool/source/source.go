@@ -133,7 +133,8 @@ func (r *reader) readFile(list *proxylist.Reader) (v version, err error) {
 	if err != nil {
 		return v, fmt.Errorf("the list %w", err)
 	}
-	if v.digest = digestOf(text); v == r.version {
+	v.digest = digestOf(text)
+	if v == r.version {
 		return v, errNotModified
 	}
 	if _, err := list.Add(text); err != nil {

@@ -106,6 +106,7 @@ func TestCheckSiteCostsOtherSitesNoProxy(t *testing.T) {
 
 			refusedUpTo.Store(6)
 			s.UntilPrinted("6 not used for 127.0.2.1", "dona pool availability")
+			p.WaitForOutput("6 of the available not used for 127.0.2.1")
 			proxies := s.Sh("dona pool proxies")
 			if strings.Count(proxies, "AVAILABLE") != 8 || strings.Count(proxies, "not used for 127.0.2.1") != 6 {
 				t.Errorf("dona pool proxies printed:\n%s", proxies)
@@ -145,22 +146,39 @@ func TestProxyWithADeadExit(t *testing.T) {
 	dead.Store(true)
 	p.WaitForOutput("is not used for a.example")
 	s.Sh("test $(dona pool proxies | grep -c AVAILABLE) = 3")
-	var sites []poolClient
-	for _, name := range []string{"b.example", "c.example", "d.example"} {
-		sites = append(sites, s.poolClient("http://"+listen, name))
-	}
+	site := s.poolClient("http://"+listen, "b.example")
 	systest.Until(s, "an ejection", func() bool {
-		for _, site := range sites {
-			for range 4 {
-				if site.get() == "" {
-					t.Fatal("a request failed")
-				}
-			}
+		if site.get() == "" {
+			t.Fatal("a request failed")
 		}
 		return strings.Contains(p.Output(), "is SUSPECT")
 	})
 
 	dead.Store(false)
-	sites[0].expectRotation(3)
+	s.poolClient("http://"+listen, "c.example").expectRotation(3)
 	s.poolClient("http://"+listen, "a.example").expectRotation(3)
+}
+
+func TestProxyThatReturnsItsOwnPage(t *testing.T) {
+	s := newSandbox(t)
+	var spent atomic.Bool
+	failing := systest.Serve(s, func(w http.ResponseWriter, r *http.Request) {
+		if spent.Load() && r.Method != http.MethodConnect { // BASIC still passes
+			http.Error(w, "no quota left for "+r.Host, http.StatusPaymentRequired)
+			return
+		}
+		hello(w, r)
+	})
+	s.Write("list", "http://"+strings.Join([]string{failing, systest.Serve(s, hello), systest.Serve(s, hello)}, "\nhttp://"))
+	p, _, listen, _ := s.servePool("a.example:80", "list --check-interval 1s --check-url http://a.example/")
+	p.WaitForOutput("3 available")
+	site := s.poolClient("http://"+listen, "b.example")
+
+	spent.Store(true)
+	p.WaitForOutput("2 available, 0 failing, 0 being checked, 1 excluded by --check-url")
+	s.UntilPrinted("the proxy returned 402 with its own page", "dona pool proxies")
+	site.expectRotation(2)
+
+	spent.Store(false)
+	site.expectRotation(3)
 }
