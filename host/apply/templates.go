@@ -85,7 +85,7 @@ func (a *Applier) Trials(ctx context.Context, caller Caller, files []*donav1.Ser
 // a line and the file's terms. The dry run reports any other error.
 func (p *plan) locateInvalidCheck(ctx context.Context, req *donav1.StartRolloutRequest) error {
 	if p.caller.Authorize == nil || p.caller.Authorize(req) != nil {
-		return nil
+		return nil //nolint:nilerr // the dry run reports it
 	}
 	err := p.checkPlugins(ctx, req)
 	if !refusal.Is(err, refusal.Invalid) {

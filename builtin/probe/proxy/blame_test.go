@@ -58,9 +58,10 @@ func TestWhoseFailureItIs(t *testing.T) {
 			req := &pluginv1.CheckRequest{Level: aim, Url: c.url, Proxy: s.Proxy(), Credential: &controlplanev1.Credential{}}
 			req.Proxy.Health = controlplanev1.Health_HEALTH_AVAILABLE
 			within := long
-			if name == "proxy hangs" {
+			switch name {
+			case "proxy hangs":
 				within = 200 * time.Millisecond
-			} else if name == "site hangs" {
+			case "site hangs":
 				within = 3 * time.Second
 			}
 			config := proxy.Config{ExpectBody: "hello", BasicTarget: site.Listener.Addr().String()}

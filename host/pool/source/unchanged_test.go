@@ -1,7 +1,6 @@
 package source
 
 import (
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -34,7 +33,7 @@ func TestUnchangedListsAreRecognized(t *testing.T) {
 				path := filepath.Join(dir, "list")
 				server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 					text, _ := os.ReadFile(path)
-					_, _ = io.WriteString(w, string(text))
+					_, _ = w.Write(text)
 				}))
 				defer server.Close()
 				r := newReader(poolconfig.Source{Type: kind.Type, Path: "list", URL: server.URL, Template: c.template}, dir)

@@ -102,6 +102,9 @@ func (c *crawler) reporting(page *url.URL) bool {
 			return status == http.StatusOK
 		}
 		_, _, _ = c.send(http.MethodPost, &url.URL{Scheme: "http", Host: "dodona.invalid", Path: "/ban", RawQuery: report.Encode()}, &proxy)
+		if status == http.StatusTooManyRequests {
+			time.Sleep(time.Second<<attempt - time.Second)
+		}
 	}
 	return false
 }

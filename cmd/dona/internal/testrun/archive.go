@@ -112,7 +112,7 @@ func (Archive) finish(d runDir, output []byte) error {
 func sizeOf(dir string) (size int64) {
 	_ = filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
 		if err != nil {
-			return nil
+			return nil //nolint:nilerr // the other entries still count
 		}
 		if info, err := entry.Info(); err == nil {
 			size += info.Size()

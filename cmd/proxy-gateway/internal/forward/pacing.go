@@ -19,8 +19,9 @@ import (
 // the spacing of the first requests after a pause.
 const briefWait = 500 * time.Millisecond
 
-// longestHold limits how long the gateway delays its own 429. See holdBack.
-const longestHold = 5 * time.Second
+// longestHold limits how long the gateway delays its own 429. See holdBack. It is below 5 s, a
+// common timeout of HTTP clients, so that they still get the response.
+const longestHold = 4 * time.Second
 
 // pacing is the state of a request whose site has paused proxies, or whose routing has a rate.
 // Every pick of such a request goes through pick or pickProxy.

@@ -92,7 +92,7 @@ func TestCheckSiteCostsOtherSitesNoProxy(t *testing.T) {
 			clients := []string{"-x " + m[3], tunnel, "-x socks5h://" + m[4]}
 			await := func(site *loggingSite, want []byte) {
 				t.Helper()
-				systest.Until(s, fmt.Sprint("exits ", want), func() bool { return slices.Equal(s.exitsOf(site, tunnel), want) })
+				systest.Until(s, fmt.Sprintf("exits %d", want), func() bool { return slices.Equal(s.exitsOf(site, tunnel), want) })
 			}
 			expect := func(site *loggingSite, want []byte) {
 				t.Helper()

@@ -21,8 +21,8 @@ import (
 // ownTests is dona run --test.
 type ownTests struct {
 	runner testrun.Runner // its Command is empty without the flag
-	isDue  atomic.Bool
-	noted  bool // the log says why the tests do not run
+	isDue  *atomic.Bool   // nil without the flag
+	noted  bool           // the log says why the tests do not run
 }
 
 func (t *ownTests) addFlag(flags *pflag.FlagSet) {
@@ -44,6 +44,7 @@ func (t *ownTests) parse(a *cliapp.App, flags *pflag.FlagSet, service string, e 
 		return cliapp.Usagef("--test %v", err)
 	}
 	e.HasTests, t.runner.Reports = true, testrun.NewArchive(service, a.Getenv)
+	t.isDue = new(atomic.Bool)
 	return nil
 }
 
@@ -64,12 +65,15 @@ func (t *ownTests) attach(c *register.Config) {
 
 // observe follows the status of the version.
 func (t *ownTests) observe(log *slog.Logger, v *donav1.VariantStatus) {
+	if t.isDue == nil {
+		return
+	}
 	rollout := v.GetRollout()
 	isRollingOut := v.GetState() == donav1.VariantStatus_STATE_ROLLING_OUT
 	isPending := isRollingOut && rollout.GetState() == donav1.RolloutStatus_STATE_PENDING
 	t.isDue.Store(isPending)
 	switch {
-	case t.runner.Command == "" || t.noted:
+	case t.noted:
 	case isRollingOut && !isPending && rollout.GetTests() == nil:
 		t.noted = true
 		log.Warn("the rollout runs without the tests, because it began without them; pass --test to every instance of a version")
