@@ -139,8 +139,8 @@ func TestAPluginReceivesTheResultsOfTheTests(t *testing.T) {
 	s := newJourneySite(newSandbox(t, "curl", "node"))
 	s.Write("suite.sh", `curl -s "$1"; echo '<testsuite><testcase name="cart"/></testsuite>' >"$2"`)
 	s.Write("server.mjs", `import http from "node:http"; http.createServer((_, response) => response.end()).listen(process.env.PORT);`)
-	s.start("v4", "dona --identity id-web run web --variant v4 --test 'sh suite.sh {url} {report}' -- node server.mjs").WaitForOutput("endpoint registered")
 	s.release("v4", "{name: admin, provider: journey, query: tests, when: before-traffic}")
+	s.start("v4", "dona --identity id-web run web --variant v4 --test 'sh suite.sh {url} {report}' -- node server.mjs").WaitForOutput("endpoint registered")
 	s.untilPrinted("received 2 runs; cart [OUTCOME_PASSED OUTCOME_PASSED]", "dona rollout report web")
 }
 
