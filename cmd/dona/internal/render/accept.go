@@ -45,13 +45,13 @@ func accepted(st *donav1.RolloutStatus) string {
 	return Clean(Differences(names))
 }
 
-// Differences joins the names of differences. Of hundreds of tests, it shows only the first.
+// Differences joins the names of differences. Of many tests, it shows only the first.
 func Differences(names []string) string {
 	const maxOwn = 5
 	own := classify.OnlyOwn(names)
 	if len(own) <= maxOwn {
 		return strings.Join(names, ", ")
 	}
-	shown := append(classify.WithoutOwn(names), own[:maxOwn]...)
-	return fmt.Sprintf("%s and %d more", strings.Join(shown, ", "), len(own)-maxOwn)
+	shown := append(classify.WithoutOwn(names), own[0])
+	return fmt.Sprintf("%s and %d more", strings.Join(shown, ", "), len(own)-1)
 }

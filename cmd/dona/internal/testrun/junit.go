@@ -35,6 +35,9 @@ var (
 	colorCode        = regexp.MustCompile(`(?:\x1b|&#27;|&#x0*1[bB];)\[[\d;]*m`)
 	controlReference = regexp.MustCompile(`(?i)&#(?:x0*(?:[0-8bcef]|1[\da-f]|fff[ef]|d[89a-f][\da-f]{2})|0*(?:[0-8]|1[124-9]|2\d|3[01]));`)
 	stackFrame       = regexp.MustCompile(`(?m)^\s+at \S.*\n?`)
+	goProgress       = regexp.MustCompile(`(?m)^\s*(?:=== (?:RUN|PAUSE|CONT|NAME) |--- FAIL: ).*\n?`)
+	// Newman's details only name the collection and the test, and repeat the summary.
+	newmanDetails = regexp.MustCompile(`^Failed \d+ times\.\s*Collection JSON ID:`)
 )
 
 // runnerSuites are the names that a runner gives to all of its tests. The class is their suite.
@@ -162,11 +165,16 @@ func letters(text string) string {
 	}, text)
 }
 
-// messageOf returns a failure's summary and its details, without stack frames.
+// messageOf returns a failure's summary and its details, without stack frames and the runner's boilerplate.
 func messageOf(failure *junit.Result) string {
 	summary, details := strings.TrimSpace(failure.Message), strings.TrimSpace(stackFrame.ReplaceAllString(failure.Data, ""))
 	firstLine, _, _ := strings.Cut(details, "\n")
-	if strings.Contains(firstLine, summary) {
+	switch {
+	case summary == "Failed" && goProgress.MatchString(details):
+		return strings.TrimSpace(goProgress.ReplaceAllString(details, ""))
+	case summary != "" && newmanDetails.MatchString(details):
+		return summary
+	case strings.Contains(firstLine, summary):
 		return details
 	}
 	return strings.TrimSpace(summary + "\n" + details)

@@ -43,6 +43,8 @@ func TestOutcomesAndSuites(t *testing.T) {
 		{`<testsuite name="pytest"><testcase classname="m" name="t"/><testcase classname="m" name="t"><failure>no</failure></testcase></testsuite>`, "m|t|FAILED|no"},
 		{`<testsuite name="a.B"><testcase classname="a.B" name="t"><flakyFailure message="once"/></testcase></testsuite>`, "a.B|t|PASSED|"},
 		{`<testsuite name="API"><testcase classname="Cart" name="t" status="notrun"/></testsuite>`, "API > Cart|t|SKIPPED|"},
+		{`<testsuite name="go"><testcase name="T"><failure message="Failed">=== RUN   T&#xA;=== PAUSE T&#xA;=== CONT  T&#xA;    a_test.go:9: got 41&#xA;--- FAIL: T (0.00s)&#xA;</failure></testcase></testsuite>`, "go|T|FAILED|a_test.go:9: got 41"},
+		{`<testsuite name="n"><testcase name="t"><failure message="got 41">Failed 1 times.Collection JSON ID: 1.Collection name: c.</failure></testcase></testsuite>`, "n|t|FAILED|got 41"},
 		{`<testsuites name="all"><testcase classname="test" name="t"><skipped/></testcase></testsuites>`, "|t|SKIPPED|"},
 	} {
 		if got := describeCases(t, c[0]); got != c[1] {

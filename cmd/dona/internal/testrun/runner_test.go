@@ -68,7 +68,7 @@ func compare(t *testing.T, r *Runner) (*donav1.TestResults, releasetests.Evaluat
 func TestRealReports(t *testing.T) {
 	for _, c := range []struct{ runner, detail, regressions, message string }{
 		{"pytest", "1 test passes on old and not on new; 1 fails on both", "tests.test_cart > test_total", "assert 41 == 42\n"},
-		{"newman", "1 test passes on old and not on new; 1 fails on both", "Cart / Get cart > has the total", "expected 41 to deeply equal 42\n"},
+		{"newman", "1 test passes on old and not on new; 1 fails on both", "Cart / Get cart > has the total", "expected 41 to deeply equal 42"},
 		{"playwright", "1 test passes on old and not on new", "cart.spec.js > cart › has the total", "Received: 41"},
 		{"junit5", "1 test passes on old and not on new", "CartTest > total()", "the total must be 42 ==> expected: <true>"},
 		{"gotestsum", "2 tests in 1 suite pass on old and not on new", "example.com/shop > TestCart/total,example.com/shop > TestCart", "the total is 41, want 42"},
