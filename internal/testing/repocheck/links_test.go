@@ -51,7 +51,9 @@ func manualProblems(t *testing.T, tree fs.FS) (problems []string) {
 	links := map[string][]string{}
 	for page, prose := range pages {
 		links[path.Dir(page)] = append(links[path.Dir(page)], page)
-		if name := testName.FindString(prose); name != "" && page != "docs/contributing/development.md" {
+		// The generated page has messages such as TestLease.
+		mayName := page == "docs/contributing/development.md" || page == "docs/reference/api-control-plane.md"
+		if name := testName.FindString(prose); name != "" && !mayName {
 			problems = append(problems, page+": mentions test "+name)
 		}
 		for _, m := range linkTarget.FindAllStringSubmatch(codeSpan.ReplaceAllString(prose, ""), -1) {

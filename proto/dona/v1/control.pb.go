@@ -1593,6 +1593,120 @@ func (ShapeObservation_Result) EnumDescriptor() ([]byte, []int) {
 	return file_dona_v1_control_proto_rawDescGZIP(), []int{105, 0}
 }
 
+// Why a run has no results.
+type TestRun_Problem int32
+
+const (
+	TestRun_PROBLEM_UNSPECIFIED    TestRun_Problem = 0 // none
+	TestRun_PROBLEM_NOT_STARTED    TestRun_Problem = 1 // the command could not be started
+	TestRun_PROBLEM_TIMEOUT        TestRun_Problem = 2 // it was stopped at the time limit
+	TestRun_PROBLEM_NO_REPORT      TestRun_Problem = 3 // it ended without writing a report
+	TestRun_PROBLEM_INVALID_REPORT TestRun_Problem = 4 // the report is not JUnit XML
+	TestRun_PROBLEM_TOO_LARGE      TestRun_Problem = 5 // the report exceeds a limit
+	TestRun_PROBLEM_UNREACHABLE    TestRun_Problem = 6 // requests could not be delivered to stable, or there was no identity for a target
+)
+
+// Enum value maps for TestRun_Problem.
+var (
+	TestRun_Problem_name = map[int32]string{
+		0: "PROBLEM_UNSPECIFIED",
+		1: "PROBLEM_NOT_STARTED",
+		2: "PROBLEM_TIMEOUT",
+		3: "PROBLEM_NO_REPORT",
+		4: "PROBLEM_INVALID_REPORT",
+		5: "PROBLEM_TOO_LARGE",
+		6: "PROBLEM_UNREACHABLE",
+	}
+	TestRun_Problem_value = map[string]int32{
+		"PROBLEM_UNSPECIFIED":    0,
+		"PROBLEM_NOT_STARTED":    1,
+		"PROBLEM_TIMEOUT":        2,
+		"PROBLEM_NO_REPORT":      3,
+		"PROBLEM_INVALID_REPORT": 4,
+		"PROBLEM_TOO_LARGE":      5,
+		"PROBLEM_UNREACHABLE":    6,
+	}
+)
+
+func (x TestRun_Problem) Enum() *TestRun_Problem {
+	p := new(TestRun_Problem)
+	*p = x
+	return p
+}
+
+func (x TestRun_Problem) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (TestRun_Problem) Descriptor() protoreflect.EnumDescriptor {
+	return file_dona_v1_control_proto_enumTypes[25].Descriptor()
+}
+
+func (TestRun_Problem) Type() protoreflect.EnumType {
+	return &file_dona_v1_control_proto_enumTypes[25]
+}
+
+func (x TestRun_Problem) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use TestRun_Problem.Descriptor instead.
+func (TestRun_Problem) EnumDescriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{107, 0}
+}
+
+type TestCase_Outcome int32
+
+const (
+	TestCase_OUTCOME_UNSPECIFIED TestCase_Outcome = 0 // the test is absent from that run's report
+	TestCase_OUTCOME_PASSED      TestCase_Outcome = 1
+	TestCase_OUTCOME_FAILED      TestCase_Outcome = 2 // a failure or an error
+	TestCase_OUTCOME_SKIPPED     TestCase_Outcome = 3
+)
+
+// Enum value maps for TestCase_Outcome.
+var (
+	TestCase_Outcome_name = map[int32]string{
+		0: "OUTCOME_UNSPECIFIED",
+		1: "OUTCOME_PASSED",
+		2: "OUTCOME_FAILED",
+		3: "OUTCOME_SKIPPED",
+	}
+	TestCase_Outcome_value = map[string]int32{
+		"OUTCOME_UNSPECIFIED": 0,
+		"OUTCOME_PASSED":      1,
+		"OUTCOME_FAILED":      2,
+		"OUTCOME_SKIPPED":     3,
+	}
+)
+
+func (x TestCase_Outcome) Enum() *TestCase_Outcome {
+	p := new(TestCase_Outcome)
+	*p = x
+	return p
+}
+
+func (x TestCase_Outcome) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (TestCase_Outcome) Descriptor() protoreflect.EnumDescriptor {
+	return file_dona_v1_control_proto_enumTypes[26].Descriptor()
+}
+
+func (TestCase_Outcome) Type() protoreflect.EnumType {
+	return &file_dona_v1_control_proto_enumTypes[26]
+}
+
+func (x TestCase_Outcome) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use TestCase_Outcome.Descriptor instead.
+func (TestCase_Outcome) EnumDescriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{108, 0}
+}
+
 type Empty struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -11945,6 +12059,319 @@ func (x *ShapeObservation) GetUsualRate() float32 {
 	return 0
 }
 
+// The results of one suite on both variants: at most 10,000 tests, and 1 MiB.
+type TestResults struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// On stable, then on the canary. If a test has regressed, on both again. A run with a problem is the
+	// last one, and so is a run on stable in which no test passed.
+	Runs  []*TestRun  `protobuf:"bytes,1,rep,name=runs,proto3" json:"runs,omitempty"`
+	Tests []*TestCase `protobuf:"bytes,2,rep,name=tests,proto3" json:"tests,omitempty"` // every test of any run, in the order first seen
+	// The failure message of the first regression that has one, or what explains a run's problem. It is
+	// untrusted text of at most 2,048 bytes, with secrets masked, and may have several lines. A plugin
+	// must keep it out of its detail and evidence, which enter the audit log.
+	Message       string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	MessageTest   string `protobuf:"bytes,4,opt,name=message_test,json=messageTest,proto3" json:"message_test,omitempty"` // the test that message is from, as "SUITE > NAME"; empty if there is none
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TestResults) Reset() {
+	*x = TestResults{}
+	mi := &file_dona_v1_control_proto_msgTypes[106]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TestResults) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TestResults) ProtoMessage() {}
+
+func (x *TestResults) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[106]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TestResults.ProtoReflect.Descriptor instead.
+func (*TestResults) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{106}
+}
+
+func (x *TestResults) GetRuns() []*TestRun {
+	if x != nil {
+		return x.Runs
+	}
+	return nil
+}
+
+func (x *TestResults) GetTests() []*TestCase {
+	if x != nil {
+		return x.Tests
+	}
+	return nil
+}
+
+func (x *TestResults) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *TestResults) GetMessageTest() string {
+	if x != nil {
+		return x.MessageTest
+	}
+	return ""
+}
+
+// One execution of the test command against one variant.
+type TestRun struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Problem       TestRun_Problem        `protobuf:"varint,1,opt,name=problem,proto3,enum=dona.v1.TestRun_Problem" json:"problem,omitempty"`
+	ExitCode      int32                  `protobuf:"varint,2,opt,name=exit_code,json=exitCode,proto3" json:"exit_code,omitempty"` // decides nothing; -1 = it did not exit by itself
+	Requests      uint32                 `protobuf:"varint,3,opt,name=requests,proto3" json:"requests,omitempty"`                 // that the command sent to the variant
+	DurationMs    uint32                 `protobuf:"varint,4,opt,name=duration_ms,json=durationMs,proto3" json:"duration_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TestRun) Reset() {
+	*x = TestRun{}
+	mi := &file_dona_v1_control_proto_msgTypes[107]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TestRun) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TestRun) ProtoMessage() {}
+
+func (x *TestRun) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[107]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TestRun.ProtoReflect.Descriptor instead.
+func (*TestRun) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{107}
+}
+
+func (x *TestRun) GetProblem() TestRun_Problem {
+	if x != nil {
+		return x.Problem
+	}
+	return TestRun_PROBLEM_UNSPECIFIED
+}
+
+func (x *TestRun) GetExitCode() int32 {
+	if x != nil {
+		return x.ExitCode
+	}
+	return 0
+}
+
+func (x *TestRun) GetRequests() uint32 {
+	if x != nil {
+		return x.Requests
+	}
+	return 0
+}
+
+func (x *TestRun) GetDurationMs() uint32 {
+	if x != nil {
+		return x.DurationMs
+	}
+	return 0
+}
+
+type TestCase struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Suite         string                 `protobuf:"bytes,1,opt,name=suite,proto3" json:"suite,omitempty"`                                             // one line of at most 100 bytes; may be empty
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`                                               // one line of at most 150 bytes. A name that repeats in its suite gets " #2" and so on.
+	Outcomes      []TestCase_Outcome     `protobuf:"varint,3,rep,packed,name=outcomes,proto3,enum=dona.v1.TestCase_Outcome" json:"outcomes,omitempty"` // one for each of TestResults.runs
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TestCase) Reset() {
+	*x = TestCase{}
+	mi := &file_dona_v1_control_proto_msgTypes[108]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TestCase) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TestCase) ProtoMessage() {}
+
+func (x *TestCase) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[108]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TestCase.ProtoReflect.Descriptor instead.
+func (*TestCase) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{108}
+}
+
+func (x *TestCase) GetSuite() string {
+	if x != nil {
+		return x.Suite
+	}
+	return ""
+}
+
+func (x *TestCase) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *TestCase) GetOutcomes() []TestCase_Outcome {
+	if x != nil {
+		return x.Outcomes
+	}
+	return nil
+}
+
+// What a rollout shows of its tests. Until there are results, it is empty. Names are "SUITE > NAME",
+// and each list has at most the first 100.
+type TestSummary struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Passed          uint32                 `protobuf:"varint,1,opt,name=passed,proto3" json:"passed,omitempty"` // on both variants
+	RegressionCount uint32                 `protobuf:"varint,2,opt,name=regression_count,json=regressionCount,proto3" json:"regression_count,omitempty"`
+	Regressions     []string               `protobuf:"bytes,3,rep,name=regressions,proto3" json:"regressions,omitempty"` // they pass on stable, and repeatedly do not on the canary
+	FailingCount    uint32                 `protobuf:"varint,4,opt,name=failing_count,json=failingCount,proto3" json:"failing_count,omitempty"`
+	Failing         []string               `protobuf:"bytes,5,rep,name=failing,proto3" json:"failing,omitempty"` // they fail on both variants
+	FlakyCount      uint32                 `protobuf:"varint,6,opt,name=flaky_count,json=flakyCount,proto3" json:"flaky_count,omitempty"`
+	Flaky           []string               `protobuf:"bytes,7,rep,name=flaky,proto3" json:"flaky,omitempty"`     // they regressed in only one of two rounds
+	Message         string                 `protobuf:"bytes,8,opt,name=message,proto3" json:"message,omitempty"` // see TestResults.message; it is in no audit entry or notification
+	MessageTest     string                 `protobuf:"bytes,9,opt,name=message_test,json=messageTest,proto3" json:"message_test,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *TestSummary) Reset() {
+	*x = TestSummary{}
+	mi := &file_dona_v1_control_proto_msgTypes[109]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TestSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TestSummary) ProtoMessage() {}
+
+func (x *TestSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[109]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TestSummary.ProtoReflect.Descriptor instead.
+func (*TestSummary) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{109}
+}
+
+func (x *TestSummary) GetPassed() uint32 {
+	if x != nil {
+		return x.Passed
+	}
+	return 0
+}
+
+func (x *TestSummary) GetRegressionCount() uint32 {
+	if x != nil {
+		return x.RegressionCount
+	}
+	return 0
+}
+
+func (x *TestSummary) GetRegressions() []string {
+	if x != nil {
+		return x.Regressions
+	}
+	return nil
+}
+
+func (x *TestSummary) GetFailingCount() uint32 {
+	if x != nil {
+		return x.FailingCount
+	}
+	return 0
+}
+
+func (x *TestSummary) GetFailing() []string {
+	if x != nil {
+		return x.Failing
+	}
+	return nil
+}
+
+func (x *TestSummary) GetFlakyCount() uint32 {
+	if x != nil {
+		return x.FlakyCount
+	}
+	return 0
+}
+
+func (x *TestSummary) GetFlaky() []string {
+	if x != nil {
+		return x.Flaky
+	}
+	return nil
+}
+
+func (x *TestSummary) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *TestSummary) GetMessageTest() string {
+	if x != nil {
+		return x.MessageTest
+	}
+	return ""
+}
+
 type ReleaseSummary_Evidence struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Label         string                 `protobuf:"bytes,1,opt,name=label,proto3" json:"label,omitempty"` // a route, the name of a check, or a word such as "Compared"
@@ -11956,7 +12383,7 @@ type ReleaseSummary_Evidence struct {
 
 func (x *ReleaseSummary_Evidence) Reset() {
 	*x = ReleaseSummary_Evidence{}
-	mi := &file_dona_v1_control_proto_msgTypes[108]
+	mi := &file_dona_v1_control_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11968,7 +12395,7 @@ func (x *ReleaseSummary_Evidence) String() string {
 func (*ReleaseSummary_Evidence) ProtoMessage() {}
 
 func (x *ReleaseSummary_Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[108]
+	mi := &file_dona_v1_control_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12018,7 +12445,7 @@ type ReleaseSummary_Action struct {
 
 func (x *ReleaseSummary_Action) Reset() {
 	*x = ReleaseSummary_Action{}
-	mi := &file_dona_v1_control_proto_msgTypes[109]
+	mi := &file_dona_v1_control_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12030,7 +12457,7 @@ func (x *ReleaseSummary_Action) String() string {
 func (*ReleaseSummary_Action) ProtoMessage() {}
 
 func (x *ReleaseSummary_Action) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[109]
+	mi := &file_dona_v1_control_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12085,7 +12512,7 @@ var File_dona_v1_control_proto protoreflect.FileDescriptor
 
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
-	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a\x13dona/v1/tests.proto\x1a google/protobuf/field_mask.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
+	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a google/protobuf/field_mask.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
 	"\x05Empty\"\x9c\b\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
@@ -13336,7 +13763,46 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x12RESULT_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eRESULT_CHANGED\x10\x01\x12\x14\n" +
 	"\x10RESULT_AS_BEFORE\x10\x02\x12\x12\n" +
-	"\x0eRESULT_REFUTED\x10\x03*\x90\x01\n" +
+	"\x0eRESULT_REFUTED\x10\x03\"\x99\x01\n" +
+	"\vTestResults\x12$\n" +
+	"\x04runs\x18\x01 \x03(\v2\x10.dona.v1.TestRunR\x04runs\x12'\n" +
+	"\x05tests\x18\x02 \x03(\v2\x11.dona.v1.TestCaseR\x05tests\x12\x18\n" +
+	"\amessage\x18\x03 \x01(\tR\amessage\x12!\n" +
+	"\fmessage_test\x18\x04 \x01(\tR\vmessageTest\"\xcd\x02\n" +
+	"\aTestRun\x122\n" +
+	"\aproblem\x18\x01 \x01(\x0e2\x18.dona.v1.TestRun.ProblemR\aproblem\x12\x1b\n" +
+	"\texit_code\x18\x02 \x01(\x05R\bexitCode\x12\x1a\n" +
+	"\brequests\x18\x03 \x01(\rR\brequests\x12\x1f\n" +
+	"\vduration_ms\x18\x04 \x01(\rR\n" +
+	"durationMs\"\xb3\x01\n" +
+	"\aProblem\x12\x17\n" +
+	"\x13PROBLEM_UNSPECIFIED\x10\x00\x12\x17\n" +
+	"\x13PROBLEM_NOT_STARTED\x10\x01\x12\x13\n" +
+	"\x0fPROBLEM_TIMEOUT\x10\x02\x12\x15\n" +
+	"\x11PROBLEM_NO_REPORT\x10\x03\x12\x1a\n" +
+	"\x16PROBLEM_INVALID_REPORT\x10\x04\x12\x15\n" +
+	"\x11PROBLEM_TOO_LARGE\x10\x05\x12\x17\n" +
+	"\x13PROBLEM_UNREACHABLE\x10\x06\"\xcc\x01\n" +
+	"\bTestCase\x12\x14\n" +
+	"\x05suite\x18\x01 \x01(\tR\x05suite\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x125\n" +
+	"\boutcomes\x18\x03 \x03(\x0e2\x19.dona.v1.TestCase.OutcomeR\boutcomes\"_\n" +
+	"\aOutcome\x12\x17\n" +
+	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x12\n" +
+	"\x0eOUTCOME_PASSED\x10\x01\x12\x12\n" +
+	"\x0eOUTCOME_FAILED\x10\x02\x12\x13\n" +
+	"\x0fOUTCOME_SKIPPED\x10\x03\"\xa5\x02\n" +
+	"\vTestSummary\x12\x16\n" +
+	"\x06passed\x18\x01 \x01(\rR\x06passed\x12)\n" +
+	"\x10regression_count\x18\x02 \x01(\rR\x0fregressionCount\x12 \n" +
+	"\vregressions\x18\x03 \x03(\tR\vregressions\x12#\n" +
+	"\rfailing_count\x18\x04 \x01(\rR\ffailingCount\x12\x18\n" +
+	"\afailing\x18\x05 \x03(\tR\afailing\x12\x1f\n" +
+	"\vflaky_count\x18\x06 \x01(\rR\n" +
+	"flakyCount\x12\x14\n" +
+	"\x05flaky\x18\a \x03(\tR\x05flaky\x12\x18\n" +
+	"\amessage\x18\b \x01(\tR\amessage\x12!\n" +
+	"\fmessage_test\x18\t \x01(\tR\vmessageTest*\x90\x01\n" +
 	"\bFlagType\x12\x19\n" +
 	"\x15FLAG_TYPE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eFLAG_TYPE_BOOL\x10\x01\x12\x14\n" +
@@ -13411,8 +13877,8 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 	return file_dona_v1_control_proto_rawDescData
 }
 
-var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 25)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 116)
+var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 27)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 120)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -13439,329 +13905,338 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(Deployment_State)(0),                // 22: dona.v1.Deployment.State
 	(EndpointHealth_State)(0),            // 23: dona.v1.EndpointHealth.State
 	(ShapeObservation_Result)(0),         // 24: dona.v1.ShapeObservation.Result
-	(*Empty)(nil),                        // 25: dona.v1.Empty
-	(*EndpointHeartbeat)(nil),            // 26: dona.v1.EndpointHeartbeat
-	(*ErrorCounts)(nil),                  // 27: dona.v1.ErrorCounts
-	(*UncaughtError)(nil),                // 28: dona.v1.UncaughtError
-	(*GetDrainStatusRequest)(nil),        // 29: dona.v1.GetDrainStatusRequest
-	(*DrainStatus)(nil),                  // 30: dona.v1.DrainStatus
-	(*RegisterAck)(nil),                  // 31: dona.v1.RegisterAck
-	(*WatchConfigRequest)(nil),           // 32: dona.v1.WatchConfigRequest
-	(*ConfigSnapshot)(nil),               // 33: dona.v1.ConfigSnapshot
-	(*ConnectionRules)(nil),              // 34: dona.v1.ConnectionRules
-	(*Boundaries)(nil),                   // 35: dona.v1.Boundaries
-	(*PreviewTarget)(nil),                // 36: dona.v1.PreviewTarget
-	(*LastResort)(nil),                   // 37: dona.v1.LastResort
-	(*LastResortEndpoint)(nil),           // 38: dona.v1.LastResortEndpoint
-	(*Endpoint)(nil),                     // 39: dona.v1.Endpoint
-	(*VariantWeight)(nil),                // 40: dona.v1.VariantWeight
-	(*Route)(nil),                        // 41: dona.v1.Route
-	(*SetWeightsRequest)(nil),            // 42: dona.v1.SetWeightsRequest
-	(*VariantShare)(nil),                 // 43: dona.v1.VariantShare
-	(*ResidencyPolicy)(nil),              // 44: dona.v1.ResidencyPolicy
-	(*FlagRule)(nil),                     // 45: dona.v1.FlagRule
-	(*FlagValue)(nil),                    // 46: dona.v1.FlagValue
-	(*Condition)(nil),                    // 47: dona.v1.Condition
-	(*Bucketing)(nil),                    // 48: dona.v1.Bucketing
-	(*SplitShare)(nil),                   // 49: dona.v1.SplitShare
-	(*TargetingRule)(nil),                // 50: dona.v1.TargetingRule
-	(*SetFlagRequest)(nil),               // 51: dona.v1.SetFlagRequest
-	(*FlagInfo)(nil),                     // 52: dona.v1.FlagInfo
-	(*StatsBatch)(nil),                   // 53: dona.v1.StatsBatch
-	(*CallAccount)(nil),                  // 54: dona.v1.CallAccount
-	(*RouteWatch)(nil),                   // 55: dona.v1.RouteWatch
-	(*RouteTest)(nil),                    // 56: dona.v1.RouteTest
-	(*RehearsalSettings)(nil),            // 57: dona.v1.RehearsalSettings
-	(*BakeSettings)(nil),                 // 58: dona.v1.BakeSettings
-	(*RehearsalReport)(nil),              // 59: dona.v1.RehearsalReport
-	(*Page)(nil),                         // 60: dona.v1.Page
-	(*RouteOpinions)(nil),                // 61: dona.v1.RouteOpinions
-	(*RoutingProblems)(nil),              // 62: dona.v1.RoutingProblems
-	(*CertificateProblem)(nil),           // 63: dona.v1.CertificateProblem
-	(*FlagUse)(nil),                      // 64: dona.v1.FlagUse
-	(*OpenCalls)(nil),                    // 65: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 66: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 67: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 68: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 69: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 70: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 71: dona.v1.StartRolloutRequest
-	(*ExploreLogin)(nil),                 // 72: dona.v1.ExploreLogin
-	(*RolloutStep)(nil),                  // 73: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 74: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 75: dona.v1.ControlRolloutRequest
-	(*Alert)(nil),                        // 76: dona.v1.Alert
-	(*RolloutStatus)(nil),                // 77: dona.v1.RolloutStatus
-	(*ReleaseSummary)(nil),               // 78: dona.v1.ReleaseSummary
-	(*BakeStatus)(nil),                   // 79: dona.v1.BakeStatus
-	(*AfterPromotionStatus)(nil),         // 80: dona.v1.AfterPromotionStatus
-	(*AnalysisResult)(nil),               // 81: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 82: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 83: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 84: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 85: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 86: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 87: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 88: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 89: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 90: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 91: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 92: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 93: dona.v1.StatusReply
-	(*ConnectionStatus)(nil),             // 94: dona.v1.ConnectionStatus
-	(*PlaintextCaller)(nil),              // 95: dona.v1.PlaintextCaller
-	(*Primary)(nil),                      // 96: dona.v1.Primary
-	(*ServiceHealth)(nil),                // 97: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 98: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 99: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 100: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 101: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 102: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 103: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 104: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 105: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 106: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 107: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 108: dona.v1.IngressRules
-	(*SharedService)(nil),                // 109: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 110: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 111: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 112: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 113: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 114: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 115: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 116: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 117: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 118: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 119: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 120: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 121: dona.v1.Comparison
-	(*SuspectedRoute)(nil),               // 122: dona.v1.SuspectedRoute
-	(*FailedRoute)(nil),                  // 123: dona.v1.FailedRoute
-	(*ComparedTraffic)(nil),              // 124: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 125: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 126: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 127: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 128: dona.v1.CallSample
-	(*ShapeChange)(nil),                  // 129: dona.v1.ShapeChange
-	(*ShapeObservation)(nil),             // 130: dona.v1.ShapeObservation
-	nil,                                  // 131: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 132: dona.v1.Boundaries.ByRegionEntry
-	(*ReleaseSummary_Evidence)(nil),      // 133: dona.v1.ReleaseSummary.Evidence
-	(*ReleaseSummary_Action)(nil),        // 134: dona.v1.ReleaseSummary.Action
-	nil,                                  // 135: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 136: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 137: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 138: dona.v1.Release.ConfigEntry
-	nil,                                  // 139: dona.v1.StatusReply.VariantImagesEntry
-	nil,                                  // 140: dona.v1.ConnectionStatus.ExposedAddressesEntry
-	(*Plan)(nil),                         // 141: dona.v1.Plan
-	(*fieldmaskpb.FieldMask)(nil),        // 142: google.protobuf.FieldMask
-	(*structpb.Struct)(nil),              // 143: google.protobuf.Struct
-	(*TestSummary)(nil),                  // 144: dona.v1.TestSummary
+	(TestRun_Problem)(0),                 // 25: dona.v1.TestRun.Problem
+	(TestCase_Outcome)(0),                // 26: dona.v1.TestCase.Outcome
+	(*Empty)(nil),                        // 27: dona.v1.Empty
+	(*EndpointHeartbeat)(nil),            // 28: dona.v1.EndpointHeartbeat
+	(*ErrorCounts)(nil),                  // 29: dona.v1.ErrorCounts
+	(*UncaughtError)(nil),                // 30: dona.v1.UncaughtError
+	(*GetDrainStatusRequest)(nil),        // 31: dona.v1.GetDrainStatusRequest
+	(*DrainStatus)(nil),                  // 32: dona.v1.DrainStatus
+	(*RegisterAck)(nil),                  // 33: dona.v1.RegisterAck
+	(*WatchConfigRequest)(nil),           // 34: dona.v1.WatchConfigRequest
+	(*ConfigSnapshot)(nil),               // 35: dona.v1.ConfigSnapshot
+	(*ConnectionRules)(nil),              // 36: dona.v1.ConnectionRules
+	(*Boundaries)(nil),                   // 37: dona.v1.Boundaries
+	(*PreviewTarget)(nil),                // 38: dona.v1.PreviewTarget
+	(*LastResort)(nil),                   // 39: dona.v1.LastResort
+	(*LastResortEndpoint)(nil),           // 40: dona.v1.LastResortEndpoint
+	(*Endpoint)(nil),                     // 41: dona.v1.Endpoint
+	(*VariantWeight)(nil),                // 42: dona.v1.VariantWeight
+	(*Route)(nil),                        // 43: dona.v1.Route
+	(*SetWeightsRequest)(nil),            // 44: dona.v1.SetWeightsRequest
+	(*VariantShare)(nil),                 // 45: dona.v1.VariantShare
+	(*ResidencyPolicy)(nil),              // 46: dona.v1.ResidencyPolicy
+	(*FlagRule)(nil),                     // 47: dona.v1.FlagRule
+	(*FlagValue)(nil),                    // 48: dona.v1.FlagValue
+	(*Condition)(nil),                    // 49: dona.v1.Condition
+	(*Bucketing)(nil),                    // 50: dona.v1.Bucketing
+	(*SplitShare)(nil),                   // 51: dona.v1.SplitShare
+	(*TargetingRule)(nil),                // 52: dona.v1.TargetingRule
+	(*SetFlagRequest)(nil),               // 53: dona.v1.SetFlagRequest
+	(*FlagInfo)(nil),                     // 54: dona.v1.FlagInfo
+	(*StatsBatch)(nil),                   // 55: dona.v1.StatsBatch
+	(*CallAccount)(nil),                  // 56: dona.v1.CallAccount
+	(*RouteWatch)(nil),                   // 57: dona.v1.RouteWatch
+	(*RouteTest)(nil),                    // 58: dona.v1.RouteTest
+	(*RehearsalSettings)(nil),            // 59: dona.v1.RehearsalSettings
+	(*BakeSettings)(nil),                 // 60: dona.v1.BakeSettings
+	(*RehearsalReport)(nil),              // 61: dona.v1.RehearsalReport
+	(*Page)(nil),                         // 62: dona.v1.Page
+	(*RouteOpinions)(nil),                // 63: dona.v1.RouteOpinions
+	(*RoutingProblems)(nil),              // 64: dona.v1.RoutingProblems
+	(*CertificateProblem)(nil),           // 65: dona.v1.CertificateProblem
+	(*FlagUse)(nil),                      // 66: dona.v1.FlagUse
+	(*OpenCalls)(nil),                    // 67: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 68: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 69: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 70: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 71: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 72: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 73: dona.v1.StartRolloutRequest
+	(*ExploreLogin)(nil),                 // 74: dona.v1.ExploreLogin
+	(*RolloutStep)(nil),                  // 75: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 76: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 77: dona.v1.ControlRolloutRequest
+	(*Alert)(nil),                        // 78: dona.v1.Alert
+	(*RolloutStatus)(nil),                // 79: dona.v1.RolloutStatus
+	(*ReleaseSummary)(nil),               // 80: dona.v1.ReleaseSummary
+	(*BakeStatus)(nil),                   // 81: dona.v1.BakeStatus
+	(*AfterPromotionStatus)(nil),         // 82: dona.v1.AfterPromotionStatus
+	(*AnalysisResult)(nil),               // 83: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 84: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 85: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 86: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 87: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 88: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 89: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 90: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 91: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 92: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 93: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 94: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 95: dona.v1.StatusReply
+	(*ConnectionStatus)(nil),             // 96: dona.v1.ConnectionStatus
+	(*PlaintextCaller)(nil),              // 97: dona.v1.PlaintextCaller
+	(*Primary)(nil),                      // 98: dona.v1.Primary
+	(*ServiceHealth)(nil),                // 99: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 100: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 101: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 102: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 103: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 104: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 105: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 106: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 107: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 108: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 109: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 110: dona.v1.IngressRules
+	(*SharedService)(nil),                // 111: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 112: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 113: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 114: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 115: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 116: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 117: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 118: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 119: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 120: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 121: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 122: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 123: dona.v1.Comparison
+	(*SuspectedRoute)(nil),               // 124: dona.v1.SuspectedRoute
+	(*FailedRoute)(nil),                  // 125: dona.v1.FailedRoute
+	(*ComparedTraffic)(nil),              // 126: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 127: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 128: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 129: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 130: dona.v1.CallSample
+	(*ShapeChange)(nil),                  // 131: dona.v1.ShapeChange
+	(*ShapeObservation)(nil),             // 132: dona.v1.ShapeObservation
+	(*TestResults)(nil),                  // 133: dona.v1.TestResults
+	(*TestRun)(nil),                      // 134: dona.v1.TestRun
+	(*TestCase)(nil),                     // 135: dona.v1.TestCase
+	(*TestSummary)(nil),                  // 136: dona.v1.TestSummary
+	nil,                                  // 137: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 138: dona.v1.Boundaries.ByRegionEntry
+	(*ReleaseSummary_Evidence)(nil),      // 139: dona.v1.ReleaseSummary.Evidence
+	(*ReleaseSummary_Action)(nil),        // 140: dona.v1.ReleaseSummary.Action
+	nil,                                  // 141: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 142: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 143: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 144: dona.v1.Release.ConfigEntry
+	nil,                                  // 145: dona.v1.StatusReply.VariantImagesEntry
+	nil,                                  // 146: dona.v1.ConnectionStatus.ExposedAddressesEntry
+	(*Plan)(nil),                         // 147: dona.v1.Plan
+	(*fieldmaskpb.FieldMask)(nil),        // 148: google.protobuf.FieldMask
+	(*structpb.Struct)(nil),              // 149: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	131, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
-	27,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
-	28,  // 2: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
-	39,  // 3: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	40,  // 4: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	45,  // 5: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	44,  // 6: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	141, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	137, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	29,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
+	30,  // 2: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
+	41,  // 3: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	42,  // 4: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	47,  // 5: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	46,  // 6: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	147, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	5,   // 8: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	6,   // 9: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	37,  // 10: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	57,  // 11: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
-	36,  // 12: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
-	55,  // 13: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
-	35,  // 14: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
-	34,  // 15: dona.v1.ConfigSnapshot.connection:type_name -> dona.v1.ConnectionRules
-	132, // 16: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
-	38,  // 17: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
-	40,  // 18: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
-	39,  // 19: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	39,  // 10: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
+	59,  // 11: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
+	38,  // 12: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
+	57,  // 13: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
+	37,  // 14: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
+	36,  // 15: dona.v1.ConfigSnapshot.connection:type_name -> dona.v1.ConnectionRules
+	138, // 16: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
+	40,  // 17: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	42,  // 18: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	41,  // 19: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
 	7,   // 20: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
-	41,  // 21: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
-	43,  // 22: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	50,  // 23: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	43,  // 21: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
+	45,  // 22: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	52,  // 23: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
 	0,   // 24: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	46,  // 25: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	47,  // 26: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	48,  // 25: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	49,  // 26: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
 	8,   // 27: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	48,  // 28: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	50,  // 28: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
 	9,   // 29: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	47,  // 30: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	49,  // 31: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	48,  // 32: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	45,  // 33: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	52,  // 34: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	66,  // 35: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	67,  // 36: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	68,  // 37: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	69,  // 38: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	66,  // 39: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	65,  // 40: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	64,  // 41: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	62,  // 42: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
-	59,  // 43: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
-	54,  // 44: dona.v1.StatsBatch.account:type_name -> dona.v1.CallAccount
+	49,  // 30: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	51,  // 31: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	50,  // 32: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	47,  // 33: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	54,  // 34: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
+	68,  // 35: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	69,  // 36: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	70,  // 37: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	71,  // 38: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	68,  // 39: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	67,  // 40: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	66,  // 41: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	64,  // 42: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	61,  // 43: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
+	56,  // 44: dona.v1.StatsBatch.account:type_name -> dona.v1.CallAccount
 	10,  // 45: dona.v1.CallAccount.state:type_name -> dona.v1.CallAccount.State
-	56,  // 46: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
-	58,  // 47: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
-	60,  // 48: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
-	61,  // 49: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
-	61,  // 50: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
-	63,  // 51: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	128, // 52: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	58,  // 46: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
+	60,  // 47: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
+	62,  // 48: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
+	63,  // 49: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
+	63,  // 50: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
+	65,  // 51: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
+	130, // 52: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
 	1,   // 53: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
 	11,  // 54: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	74,  // 55: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	73,  // 56: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	41,  // 57: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	72,  // 58: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
-	142, // 59: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
-	143, // 60: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	76,  // 55: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	75,  // 56: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	43,  // 57: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	74,  // 58: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
+	148, // 59: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
+	149, // 60: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
 	12,  // 61: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
 	13,  // 62: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
 	14,  // 63: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
 	16,  // 64: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	81,  // 65: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	73,  // 66: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	79,  // 67: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
-	80,  // 68: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
-	78,  // 69: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
+	83,  // 65: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	75,  // 66: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	81,  // 67: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
+	82,  // 68: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
+	80,  // 69: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
 	15,  // 70: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
-	76,  // 71: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
-	76,  // 72: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
-	144, // 73: dona.v1.RolloutStatus.tests:type_name -> dona.v1.TestSummary
+	78,  // 71: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
+	78,  // 72: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
+	136, // 73: dona.v1.RolloutStatus.tests:type_name -> dona.v1.TestSummary
 	17,  // 74: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
-	133, // 75: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
-	134, // 76: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
+	139, // 75: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
+	140, // 76: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
 	19,  // 77: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
 	2,   // 78: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
 	20,  // 79: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
-	135, // 80: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	136, // 81: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	137, // 82: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	138, // 83: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	141, // 80: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	142, // 81: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	143, // 82: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	144, // 83: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
 	21,  // 84: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	71,  // 85: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	73,  // 85: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
 	21,  // 86: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
 	22,  // 87: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	44,  // 88: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	143, // 89: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	143, // 90: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	33,  // 91: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	77,  // 92: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	82,  // 93: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	88,  // 94: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	105, // 95: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	106, // 96: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	109, // 97: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	104, // 98: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	103, // 99: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	101, // 100: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	139, // 101: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	39,  // 102: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	97,  // 103: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	94,  // 104: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
-	95,  // 105: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
-	39,  // 106: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
-	140, // 107: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
-	96,  // 108: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
-	98,  // 109: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	99,  // 110: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	100, // 111: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	102, // 112: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	46,  // 88: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	149, // 89: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	149, // 90: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	35,  // 91: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	79,  // 92: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	84,  // 93: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	90,  // 94: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	107, // 95: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	108, // 96: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	111, // 97: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	106, // 98: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	105, // 99: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	103, // 100: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	145, // 101: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	41,  // 102: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	99,  // 103: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	96,  // 104: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
+	97,  // 105: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
+	41,  // 106: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
+	146, // 107: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
+	98,  // 108: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
+	100, // 109: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	101, // 110: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	102, // 111: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	104, // 112: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
 	23,  // 113: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	44,  // 114: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	143, // 115: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	143, // 116: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	46,  // 114: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	149, // 115: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	149, // 116: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
 	1,   // 117: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	69,  // 118: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	106, // 119: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	84,  // 120: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	86,  // 121: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	124, // 122: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	124, // 123: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	124, // 124: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	124, // 125: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	124, // 126: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	124, // 127: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	124, // 128: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	61,  // 129: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	123, // 130: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	122, // 131: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
-	28,  // 132: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
-	124, // 133: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
-	129, // 134: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
+	71,  // 118: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	108, // 119: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	86,  // 120: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	88,  // 121: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	126, // 122: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	126, // 123: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	126, // 124: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	126, // 125: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	126, // 126: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	126, // 127: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	126, // 128: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	63,  // 129: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	125, // 130: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	124, // 131: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	30,  // 132: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
+	126, // 133: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
+	131, // 134: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
 	4,   // 135: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	126, // 136: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	126, // 137: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	125, // 138: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	126, // 139: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	126, // 140: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	127, // 141: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	128, // 136: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	128, // 137: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	127, // 138: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	128, // 139: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	128, // 140: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	129, // 141: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
 	4,   // 142: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
 	3,   // 143: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
-	130, // 144: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
-	129, // 145: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
+	132, // 144: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
+	131, // 145: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
 	24,  // 146: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
-	18,  // 147: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
-	26,  // 148: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	32,  // 149: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	53,  // 150: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	107, // 151: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	29,  // 152: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	51,  // 153: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	71,  // 154: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	75,  // 155: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	42,  // 156: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	83,  // 157: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	85,  // 158: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	87,  // 159: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	89,  // 160: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	90,  // 161: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	91,  // 162: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	92,  // 163: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	92,  // 164: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	117, // 165: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	110, // 166: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	112, // 167: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	114, // 168: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	115, // 169: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	116, // 170: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	119, // 171: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	31,  // 172: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	33,  // 173: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	70,  // 174: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	108, // 175: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	30,  // 176: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	25,  // 177: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	25,  // 178: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	77,  // 179: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	25,  // 180: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	84,  // 181: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	86,  // 182: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	88,  // 183: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	25,  // 184: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	25,  // 185: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	25,  // 186: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	93,  // 187: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	93,  // 188: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	118, // 189: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	111, // 190: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	113, // 191: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	25,  // 192: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	25,  // 193: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	25,  // 194: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	120, // 195: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	172, // [172:196] is the sub-list for method output_type
-	148, // [148:172] is the sub-list for method input_type
-	148, // [148:148] is the sub-list for extension type_name
-	148, // [148:148] is the sub-list for extension extendee
-	0,   // [0:148] is the sub-list for field type_name
+	134, // 147: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
+	135, // 148: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
+	25,  // 149: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
+	26,  // 150: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
+	18,  // 151: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
+	28,  // 152: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	34,  // 153: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	55,  // 154: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	109, // 155: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	31,  // 156: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	53,  // 157: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	73,  // 158: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	77,  // 159: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	44,  // 160: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	85,  // 161: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	87,  // 162: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	89,  // 163: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	91,  // 164: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	92,  // 165: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	93,  // 166: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	94,  // 167: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	94,  // 168: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	119, // 169: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	112, // 170: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	114, // 171: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	116, // 172: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	117, // 173: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	118, // 174: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	121, // 175: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	33,  // 176: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	35,  // 177: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	72,  // 178: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	110, // 179: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	32,  // 180: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	27,  // 181: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	27,  // 182: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	79,  // 183: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	27,  // 184: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	86,  // 185: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	88,  // 186: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	90,  // 187: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	27,  // 188: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	27,  // 189: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	27,  // 190: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	95,  // 191: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	95,  // 192: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	120, // 193: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	113, // 194: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	115, // 195: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	27,  // 196: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	27,  // 197: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	27,  // 198: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	122, // 199: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	176, // [176:200] is the sub-list for method output_type
+	152, // [152:176] is the sub-list for method input_type
+	152, // [152:152] is the sub-list for extension type_name
+	152, // [152:152] is the sub-list for extension extendee
+	0,   // [0:152] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -13770,7 +14245,6 @@ func file_dona_v1_control_proto_init() {
 		return
 	}
 	file_dona_v1_plan_proto_init()
-	file_dona_v1_tests_proto_init()
 	file_dona_v1_control_proto_msgTypes[1].OneofWrappers = []any{}
 	file_dona_v1_control_proto_msgTypes[22].OneofWrappers = []any{
 		(*Condition_Attribute)(nil),
@@ -13788,8 +14262,8 @@ func file_dona_v1_control_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
-			NumEnums:      25,
-			NumMessages:   116,
+			NumEnums:      27,
+			NumMessages:   120,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

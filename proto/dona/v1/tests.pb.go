@@ -21,120 +21,6 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Why a run has no results.
-type TestRun_Problem int32
-
-const (
-	TestRun_PROBLEM_UNSPECIFIED    TestRun_Problem = 0 // none
-	TestRun_PROBLEM_NOT_STARTED    TestRun_Problem = 1 // the command could not be started
-	TestRun_PROBLEM_TIMEOUT        TestRun_Problem = 2 // it was stopped at the time limit
-	TestRun_PROBLEM_NO_REPORT      TestRun_Problem = 3 // it ended without writing a report
-	TestRun_PROBLEM_INVALID_REPORT TestRun_Problem = 4 // the report is not JUnit XML
-	TestRun_PROBLEM_TOO_LARGE      TestRun_Problem = 5 // the report exceeds a limit
-	TestRun_PROBLEM_UNREACHABLE    TestRun_Problem = 6 // requests could not be delivered to stable, or there was no identity for a target
-)
-
-// Enum value maps for TestRun_Problem.
-var (
-	TestRun_Problem_name = map[int32]string{
-		0: "PROBLEM_UNSPECIFIED",
-		1: "PROBLEM_NOT_STARTED",
-		2: "PROBLEM_TIMEOUT",
-		3: "PROBLEM_NO_REPORT",
-		4: "PROBLEM_INVALID_REPORT",
-		5: "PROBLEM_TOO_LARGE",
-		6: "PROBLEM_UNREACHABLE",
-	}
-	TestRun_Problem_value = map[string]int32{
-		"PROBLEM_UNSPECIFIED":    0,
-		"PROBLEM_NOT_STARTED":    1,
-		"PROBLEM_TIMEOUT":        2,
-		"PROBLEM_NO_REPORT":      3,
-		"PROBLEM_INVALID_REPORT": 4,
-		"PROBLEM_TOO_LARGE":      5,
-		"PROBLEM_UNREACHABLE":    6,
-	}
-)
-
-func (x TestRun_Problem) Enum() *TestRun_Problem {
-	p := new(TestRun_Problem)
-	*p = x
-	return p
-}
-
-func (x TestRun_Problem) String() string {
-	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
-}
-
-func (TestRun_Problem) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_tests_proto_enumTypes[0].Descriptor()
-}
-
-func (TestRun_Problem) Type() protoreflect.EnumType {
-	return &file_dona_v1_tests_proto_enumTypes[0]
-}
-
-func (x TestRun_Problem) Number() protoreflect.EnumNumber {
-	return protoreflect.EnumNumber(x)
-}
-
-// Deprecated: Use TestRun_Problem.Descriptor instead.
-func (TestRun_Problem) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_tests_proto_rawDescGZIP(), []int{9, 0}
-}
-
-type TestCase_Outcome int32
-
-const (
-	TestCase_OUTCOME_UNSPECIFIED TestCase_Outcome = 0 // the test is absent from that run's report
-	TestCase_OUTCOME_PASSED      TestCase_Outcome = 1
-	TestCase_OUTCOME_FAILED      TestCase_Outcome = 2 // a failure or an error
-	TestCase_OUTCOME_SKIPPED     TestCase_Outcome = 3
-)
-
-// Enum value maps for TestCase_Outcome.
-var (
-	TestCase_Outcome_name = map[int32]string{
-		0: "OUTCOME_UNSPECIFIED",
-		1: "OUTCOME_PASSED",
-		2: "OUTCOME_FAILED",
-		3: "OUTCOME_SKIPPED",
-	}
-	TestCase_Outcome_value = map[string]int32{
-		"OUTCOME_UNSPECIFIED": 0,
-		"OUTCOME_PASSED":      1,
-		"OUTCOME_FAILED":      2,
-		"OUTCOME_SKIPPED":     3,
-	}
-)
-
-func (x TestCase_Outcome) Enum() *TestCase_Outcome {
-	p := new(TestCase_Outcome)
-	*p = x
-	return p
-}
-
-func (x TestCase_Outcome) String() string {
-	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
-}
-
-func (TestCase_Outcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_tests_proto_enumTypes[1].Descriptor()
-}
-
-func (TestCase_Outcome) Type() protoreflect.EnumType {
-	return &file_dona_v1_tests_proto_enumTypes[1]
-}
-
-func (x TestCase_Outcome) Number() protoreflect.EnumNumber {
-	return protoreflect.EnumNumber(x)
-}
-
-// Deprecated: Use TestCase_Outcome.Descriptor instead.
-func (TestCase_Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_tests_proto_rawDescGZIP(), []int{10, 0}
-}
-
 // One run of the tests by one registered endpoint.
 type TestLease struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -586,324 +472,11 @@ func (*ReportTestsReply) Descriptor() ([]byte, []int) {
 	return file_dona_v1_tests_proto_rawDescGZIP(), []int{7}
 }
 
-// The results of one suite on both variants: at most 10,000 tests, and 1 MiB.
-type TestResults struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// On stable, then on the canary. If a test has regressed, on both again. A run with a problem is the
-	// last one, and so is a run on stable in which no test passed.
-	Runs  []*TestRun  `protobuf:"bytes,1,rep,name=runs,proto3" json:"runs,omitempty"`
-	Tests []*TestCase `protobuf:"bytes,2,rep,name=tests,proto3" json:"tests,omitempty"` // every test of any run, in the order first seen
-	// The failure message of the first regression that has one, or what explains a run's problem. It is
-	// untrusted text of at most 2,048 bytes, with secrets masked, and may have several lines. A plugin
-	// must keep it out of its detail and evidence, which enter the audit log.
-	Message       string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
-	MessageTest   string `protobuf:"bytes,4,opt,name=message_test,json=messageTest,proto3" json:"message_test,omitempty"` // the test that message is from, as "SUITE > NAME"; empty if there is none
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *TestResults) Reset() {
-	*x = TestResults{}
-	mi := &file_dona_v1_tests_proto_msgTypes[8]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *TestResults) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*TestResults) ProtoMessage() {}
-
-func (x *TestResults) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_tests_proto_msgTypes[8]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use TestResults.ProtoReflect.Descriptor instead.
-func (*TestResults) Descriptor() ([]byte, []int) {
-	return file_dona_v1_tests_proto_rawDescGZIP(), []int{8}
-}
-
-func (x *TestResults) GetRuns() []*TestRun {
-	if x != nil {
-		return x.Runs
-	}
-	return nil
-}
-
-func (x *TestResults) GetTests() []*TestCase {
-	if x != nil {
-		return x.Tests
-	}
-	return nil
-}
-
-func (x *TestResults) GetMessage() string {
-	if x != nil {
-		return x.Message
-	}
-	return ""
-}
-
-func (x *TestResults) GetMessageTest() string {
-	if x != nil {
-		return x.MessageTest
-	}
-	return ""
-}
-
-// One execution of the test command against one variant.
-type TestRun struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Problem       TestRun_Problem        `protobuf:"varint,1,opt,name=problem,proto3,enum=dona.v1.TestRun_Problem" json:"problem,omitempty"`
-	ExitCode      int32                  `protobuf:"varint,2,opt,name=exit_code,json=exitCode,proto3" json:"exit_code,omitempty"` // decides nothing; -1 = it did not exit by itself
-	Requests      uint32                 `protobuf:"varint,3,opt,name=requests,proto3" json:"requests,omitempty"`                 // that the command sent to the variant
-	DurationMs    uint32                 `protobuf:"varint,4,opt,name=duration_ms,json=durationMs,proto3" json:"duration_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *TestRun) Reset() {
-	*x = TestRun{}
-	mi := &file_dona_v1_tests_proto_msgTypes[9]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *TestRun) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*TestRun) ProtoMessage() {}
-
-func (x *TestRun) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_tests_proto_msgTypes[9]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use TestRun.ProtoReflect.Descriptor instead.
-func (*TestRun) Descriptor() ([]byte, []int) {
-	return file_dona_v1_tests_proto_rawDescGZIP(), []int{9}
-}
-
-func (x *TestRun) GetProblem() TestRun_Problem {
-	if x != nil {
-		return x.Problem
-	}
-	return TestRun_PROBLEM_UNSPECIFIED
-}
-
-func (x *TestRun) GetExitCode() int32 {
-	if x != nil {
-		return x.ExitCode
-	}
-	return 0
-}
-
-func (x *TestRun) GetRequests() uint32 {
-	if x != nil {
-		return x.Requests
-	}
-	return 0
-}
-
-func (x *TestRun) GetDurationMs() uint32 {
-	if x != nil {
-		return x.DurationMs
-	}
-	return 0
-}
-
-type TestCase struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Suite         string                 `protobuf:"bytes,1,opt,name=suite,proto3" json:"suite,omitempty"`                                             // one line of at most 100 bytes; may be empty
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`                                               // one line of at most 150 bytes. A name that repeats in its suite gets " #2" and so on.
-	Outcomes      []TestCase_Outcome     `protobuf:"varint,3,rep,packed,name=outcomes,proto3,enum=dona.v1.TestCase_Outcome" json:"outcomes,omitempty"` // one for each of TestResults.runs
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *TestCase) Reset() {
-	*x = TestCase{}
-	mi := &file_dona_v1_tests_proto_msgTypes[10]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *TestCase) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*TestCase) ProtoMessage() {}
-
-func (x *TestCase) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_tests_proto_msgTypes[10]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use TestCase.ProtoReflect.Descriptor instead.
-func (*TestCase) Descriptor() ([]byte, []int) {
-	return file_dona_v1_tests_proto_rawDescGZIP(), []int{10}
-}
-
-func (x *TestCase) GetSuite() string {
-	if x != nil {
-		return x.Suite
-	}
-	return ""
-}
-
-func (x *TestCase) GetName() string {
-	if x != nil {
-		return x.Name
-	}
-	return ""
-}
-
-func (x *TestCase) GetOutcomes() []TestCase_Outcome {
-	if x != nil {
-		return x.Outcomes
-	}
-	return nil
-}
-
-// What a rollout shows of its tests. Until there are results, it is empty. Names are "SUITE > NAME",
-// and each list has at most the first 100.
-type TestSummary struct {
-	state           protoimpl.MessageState `protogen:"open.v1"`
-	Passed          uint32                 `protobuf:"varint,1,opt,name=passed,proto3" json:"passed,omitempty"` // on both variants
-	RegressionCount uint32                 `protobuf:"varint,2,opt,name=regression_count,json=regressionCount,proto3" json:"regression_count,omitempty"`
-	Regressions     []string               `protobuf:"bytes,3,rep,name=regressions,proto3" json:"regressions,omitempty"` // they pass on stable, and repeatedly do not on the canary
-	FailingCount    uint32                 `protobuf:"varint,4,opt,name=failing_count,json=failingCount,proto3" json:"failing_count,omitempty"`
-	Failing         []string               `protobuf:"bytes,5,rep,name=failing,proto3" json:"failing,omitempty"` // they fail on both variants
-	FlakyCount      uint32                 `protobuf:"varint,6,opt,name=flaky_count,json=flakyCount,proto3" json:"flaky_count,omitempty"`
-	Flaky           []string               `protobuf:"bytes,7,rep,name=flaky,proto3" json:"flaky,omitempty"`     // they regressed in only one of two rounds
-	Message         string                 `protobuf:"bytes,8,opt,name=message,proto3" json:"message,omitempty"` // see TestResults.message; it is in no audit entry or notification
-	MessageTest     string                 `protobuf:"bytes,9,opt,name=message_test,json=messageTest,proto3" json:"message_test,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
-}
-
-func (x *TestSummary) Reset() {
-	*x = TestSummary{}
-	mi := &file_dona_v1_tests_proto_msgTypes[11]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *TestSummary) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*TestSummary) ProtoMessage() {}
-
-func (x *TestSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_tests_proto_msgTypes[11]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use TestSummary.ProtoReflect.Descriptor instead.
-func (*TestSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_tests_proto_rawDescGZIP(), []int{11}
-}
-
-func (x *TestSummary) GetPassed() uint32 {
-	if x != nil {
-		return x.Passed
-	}
-	return 0
-}
-
-func (x *TestSummary) GetRegressionCount() uint32 {
-	if x != nil {
-		return x.RegressionCount
-	}
-	return 0
-}
-
-func (x *TestSummary) GetRegressions() []string {
-	if x != nil {
-		return x.Regressions
-	}
-	return nil
-}
-
-func (x *TestSummary) GetFailingCount() uint32 {
-	if x != nil {
-		return x.FailingCount
-	}
-	return 0
-}
-
-func (x *TestSummary) GetFailing() []string {
-	if x != nil {
-		return x.Failing
-	}
-	return nil
-}
-
-func (x *TestSummary) GetFlakyCount() uint32 {
-	if x != nil {
-		return x.FlakyCount
-	}
-	return 0
-}
-
-func (x *TestSummary) GetFlaky() []string {
-	if x != nil {
-		return x.Flaky
-	}
-	return nil
-}
-
-func (x *TestSummary) GetMessage() string {
-	if x != nil {
-		return x.Message
-	}
-	return ""
-}
-
-func (x *TestSummary) GetMessageTest() string {
-	if x != nil {
-		return x.MessageTest
-	}
-	return ""
-}
-
 var File_dona_v1_tests_proto protoreflect.FileDescriptor
 
 const file_dona_v1_tests_proto_rawDesc = "" +
 	"\n" +
-	"\x13dona/v1/tests.proto\x12\adona.v1\"\x82\x01\n" +
+	"\x13dona/v1/tests.proto\x12\adona.v1\x1a\x15dona/v1/control.proto\"\x82\x01\n" +
 	"\tTestLease\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
@@ -935,46 +508,7 @@ const file_dona_v1_tests_proto_rawDesc = "" +
 	"\x12ReportTestsRequest\x12(\n" +
 	"\x05lease\x18\x01 \x01(\v2\x12.dona.v1.TestLeaseR\x05lease\x12.\n" +
 	"\aresults\x18\x02 \x01(\v2\x14.dona.v1.TestResultsR\aresults\"\x12\n" +
-	"\x10ReportTestsReply\"\x99\x01\n" +
-	"\vTestResults\x12$\n" +
-	"\x04runs\x18\x01 \x03(\v2\x10.dona.v1.TestRunR\x04runs\x12'\n" +
-	"\x05tests\x18\x02 \x03(\v2\x11.dona.v1.TestCaseR\x05tests\x12\x18\n" +
-	"\amessage\x18\x03 \x01(\tR\amessage\x12!\n" +
-	"\fmessage_test\x18\x04 \x01(\tR\vmessageTest\"\xcd\x02\n" +
-	"\aTestRun\x122\n" +
-	"\aproblem\x18\x01 \x01(\x0e2\x18.dona.v1.TestRun.ProblemR\aproblem\x12\x1b\n" +
-	"\texit_code\x18\x02 \x01(\x05R\bexitCode\x12\x1a\n" +
-	"\brequests\x18\x03 \x01(\rR\brequests\x12\x1f\n" +
-	"\vduration_ms\x18\x04 \x01(\rR\n" +
-	"durationMs\"\xb3\x01\n" +
-	"\aProblem\x12\x17\n" +
-	"\x13PROBLEM_UNSPECIFIED\x10\x00\x12\x17\n" +
-	"\x13PROBLEM_NOT_STARTED\x10\x01\x12\x13\n" +
-	"\x0fPROBLEM_TIMEOUT\x10\x02\x12\x15\n" +
-	"\x11PROBLEM_NO_REPORT\x10\x03\x12\x1a\n" +
-	"\x16PROBLEM_INVALID_REPORT\x10\x04\x12\x15\n" +
-	"\x11PROBLEM_TOO_LARGE\x10\x05\x12\x17\n" +
-	"\x13PROBLEM_UNREACHABLE\x10\x06\"\xcc\x01\n" +
-	"\bTestCase\x12\x14\n" +
-	"\x05suite\x18\x01 \x01(\tR\x05suite\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\x125\n" +
-	"\boutcomes\x18\x03 \x03(\x0e2\x19.dona.v1.TestCase.OutcomeR\boutcomes\"_\n" +
-	"\aOutcome\x12\x17\n" +
-	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x12\n" +
-	"\x0eOUTCOME_PASSED\x10\x01\x12\x12\n" +
-	"\x0eOUTCOME_FAILED\x10\x02\x12\x13\n" +
-	"\x0fOUTCOME_SKIPPED\x10\x03\"\xa5\x02\n" +
-	"\vTestSummary\x12\x16\n" +
-	"\x06passed\x18\x01 \x01(\rR\x06passed\x12)\n" +
-	"\x10regression_count\x18\x02 \x01(\rR\x0fregressionCount\x12 \n" +
-	"\vregressions\x18\x03 \x03(\tR\vregressions\x12#\n" +
-	"\rfailing_count\x18\x04 \x01(\rR\ffailingCount\x12\x18\n" +
-	"\afailing\x18\x05 \x03(\tR\afailing\x12\x1f\n" +
-	"\vflaky_count\x18\x06 \x01(\rR\n" +
-	"flakyCount\x12\x14\n" +
-	"\x05flaky\x18\a \x03(\tR\x05flaky\x12\x18\n" +
-	"\amessage\x18\b \x01(\tR\amessage\x12!\n" +
-	"\fmessage_test\x18\t \x01(\tR\vmessageTest2\xcd\x01\n" +
+	"\x10ReportTestsReply2\xcd\x01\n" +
 	"\fReleaseTests\x12:\n" +
 	"\n" +
 	"ClaimTests\x12\x12.dona.v1.TestLease\x1a\x18.dona.v1.ClaimTestsReply\x12:\n" +
@@ -996,46 +530,36 @@ func file_dona_v1_tests_proto_rawDescGZIP() []byte {
 	return file_dona_v1_tests_proto_rawDescData
 }
 
-var file_dona_v1_tests_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_dona_v1_tests_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_dona_v1_tests_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_dona_v1_tests_proto_goTypes = []any{
-	(TestRun_Problem)(0),       // 0: dona.v1.TestRun.Problem
-	(TestCase_Outcome)(0),      // 1: dona.v1.TestCase.Outcome
-	(*TestLease)(nil),          // 2: dona.v1.TestLease
-	(*ClaimTestsReply)(nil),    // 3: dona.v1.ClaimTestsReply
-	(*RenewTestsReply)(nil),    // 4: dona.v1.RenewTestsReply
-	(*TestTask)(nil),           // 5: dona.v1.TestTask
-	(*TestTarget)(nil),         // 6: dona.v1.TestTarget
-	(*TestIdentity)(nil),       // 7: dona.v1.TestIdentity
-	(*ReportTestsRequest)(nil), // 8: dona.v1.ReportTestsRequest
-	(*ReportTestsReply)(nil),   // 9: dona.v1.ReportTestsReply
-	(*TestResults)(nil),        // 10: dona.v1.TestResults
-	(*TestRun)(nil),            // 11: dona.v1.TestRun
-	(*TestCase)(nil),           // 12: dona.v1.TestCase
-	(*TestSummary)(nil),        // 13: dona.v1.TestSummary
+	(*TestLease)(nil),          // 0: dona.v1.TestLease
+	(*ClaimTestsReply)(nil),    // 1: dona.v1.ClaimTestsReply
+	(*RenewTestsReply)(nil),    // 2: dona.v1.RenewTestsReply
+	(*TestTask)(nil),           // 3: dona.v1.TestTask
+	(*TestTarget)(nil),         // 4: dona.v1.TestTarget
+	(*TestIdentity)(nil),       // 5: dona.v1.TestIdentity
+	(*ReportTestsRequest)(nil), // 6: dona.v1.ReportTestsRequest
+	(*ReportTestsReply)(nil),   // 7: dona.v1.ReportTestsReply
+	(*TestResults)(nil),        // 8: dona.v1.TestResults
 }
 var file_dona_v1_tests_proto_depIdxs = []int32{
-	5,  // 0: dona.v1.ClaimTestsReply.task:type_name -> dona.v1.TestTask
-	6,  // 1: dona.v1.TestTask.stable:type_name -> dona.v1.TestTarget
-	6,  // 2: dona.v1.TestTask.canary:type_name -> dona.v1.TestTarget
-	7,  // 3: dona.v1.TestTask.identity:type_name -> dona.v1.TestIdentity
-	2,  // 4: dona.v1.ReportTestsRequest.lease:type_name -> dona.v1.TestLease
-	10, // 5: dona.v1.ReportTestsRequest.results:type_name -> dona.v1.TestResults
-	11, // 6: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
-	12, // 7: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
-	0,  // 8: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
-	1,  // 9: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
-	2,  // 10: dona.v1.ReleaseTests.ClaimTests:input_type -> dona.v1.TestLease
-	2,  // 11: dona.v1.ReleaseTests.RenewTests:input_type -> dona.v1.TestLease
-	8,  // 12: dona.v1.ReleaseTests.ReportTests:input_type -> dona.v1.ReportTestsRequest
-	3,  // 13: dona.v1.ReleaseTests.ClaimTests:output_type -> dona.v1.ClaimTestsReply
-	4,  // 14: dona.v1.ReleaseTests.RenewTests:output_type -> dona.v1.RenewTestsReply
-	9,  // 15: dona.v1.ReleaseTests.ReportTests:output_type -> dona.v1.ReportTestsReply
-	13, // [13:16] is the sub-list for method output_type
-	10, // [10:13] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	3, // 0: dona.v1.ClaimTestsReply.task:type_name -> dona.v1.TestTask
+	4, // 1: dona.v1.TestTask.stable:type_name -> dona.v1.TestTarget
+	4, // 2: dona.v1.TestTask.canary:type_name -> dona.v1.TestTarget
+	5, // 3: dona.v1.TestTask.identity:type_name -> dona.v1.TestIdentity
+	0, // 4: dona.v1.ReportTestsRequest.lease:type_name -> dona.v1.TestLease
+	8, // 5: dona.v1.ReportTestsRequest.results:type_name -> dona.v1.TestResults
+	0, // 6: dona.v1.ReleaseTests.ClaimTests:input_type -> dona.v1.TestLease
+	0, // 7: dona.v1.ReleaseTests.RenewTests:input_type -> dona.v1.TestLease
+	6, // 8: dona.v1.ReleaseTests.ReportTests:input_type -> dona.v1.ReportTestsRequest
+	1, // 9: dona.v1.ReleaseTests.ClaimTests:output_type -> dona.v1.ClaimTestsReply
+	2, // 10: dona.v1.ReleaseTests.RenewTests:output_type -> dona.v1.RenewTestsReply
+	7, // 11: dona.v1.ReleaseTests.ReportTests:output_type -> dona.v1.ReportTestsReply
+	9, // [9:12] is the sub-list for method output_type
+	6, // [6:9] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_tests_proto_init() }
@@ -1043,19 +567,19 @@ func file_dona_v1_tests_proto_init() {
 	if File_dona_v1_tests_proto != nil {
 		return
 	}
+	file_dona_v1_control_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_tests_proto_rawDesc), len(file_dona_v1_tests_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   12,
+			NumEnums:      0,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_dona_v1_tests_proto_goTypes,
 		DependencyIndexes: file_dona_v1_tests_proto_depIdxs,
-		EnumInfos:         file_dona_v1_tests_proto_enumTypes,
 		MessageInfos:      file_dona_v1_tests_proto_msgTypes,
 	}.Build()
 	File_dona_v1_tests_proto = out.File

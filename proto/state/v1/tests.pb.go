@@ -221,7 +221,7 @@ var File_state_v1_tests_proto protoreflect.FileDescriptor
 
 const file_state_v1_tests_proto_rawDesc = "" +
 	"\n" +
-	"\x14state/v1/tests.proto\x12\bstate.v1\x1a\x13dona/v1/tests.proto\"\xed\x03\n" +
+	"\x14state/v1/tests.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x13dona/v1/tests.proto\"\xed\x03\n" +
 	"\vTestAttempt\x12\x1d\n" +
 	"\n" +
 	"rollout_id\x18\x01 \x01(\tR\trolloutId\x12\x16\n" +

@@ -40,8 +40,8 @@ func TestThePageNamesExactlyTheExistingFlags(t *testing.T) {
 	for _, m := range regexp.MustCompile(`[^\w-]--([a-z][a-z0-9-]*)`).FindAllStringSubmatch(readText(t, referencePath), -1) {
 		named[m[1]] = true
 	}
-	// Except for --help, these belong to dona-host, plugins, gunicorn and redis-cli.
-	exists := map[string]bool{"help": true, "dev": true, "describe": true, "threads": true, "rdb": true}
+	// Except for --help, these belong to dona-host, plugins, gunicorn, redis-cli and pytest.
+	exists := map[string]bool{"help": true, "dev": true, "describe": true, "threads": true, "rdb": true, "junitxml": true}
 	for path, c := range leaves(t) {
 		for _, f := range append(flagList(c.LocalFlags()), flagList(c.InheritedFlags())...) {
 			exists[f.Name] = true

@@ -221,7 +221,8 @@ func TestPoolServeHeals(t *testing.T) {
 				}
 			}
 			t.Logf("%d of 2000 requests failed; the proxy left rotation after %d attempts and had %d in all", failures, leftAfter, attempts.Load())
-			if failures > 10 || leftAfter > 5*int32(len(sites)) || leftAfter == 0 && attempts.Load() > 0 {
+			neverLeft := leftAfter == 0 && attempts.Load() > 0
+			if failures > 10 || leftAfter > 5*int32(len(sites)) || neverLeft {
 				t.Error("want at most 10 failures and 5 attempts for each site")
 			}
 			if name != "429" { // a ban does not change the proxy's state
