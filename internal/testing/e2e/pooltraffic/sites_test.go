@@ -64,7 +64,11 @@ func TestNeighborsFailTogether(t *testing.T) {
 				}
 				served, failed := p.visit(g, protocol, "ann", strictSite, 80)
 				t.Logf("%s: %d requests failed", g.Name, failed)
-				if failed > 3 || len(served) == 0 {
+				most := 3
+				if protocol == "http" { // the page gets one retry, and each further request rules out one proxy
+					most = refused - 1
+				}
+				if failed > most || len(served) == 0 {
 					t.Errorf("%s: %d of 80 requests failed, and the site served %v", g.Name, failed, served)
 				}
 			}
