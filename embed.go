@@ -17,7 +17,7 @@ import (
 //go:embed plugins/*.go plugins/analysis plugins/probe plugins/strategy plugins/plugintest
 //go:embed plugins/image plugins/internal plugins/lock plugins/restrict plugins/runner plugins/trial
 //go:embed internal/routing/hash internal/routing/plan internal/spec/placeholder internal/spec/querylint
-//go:embed internal/protocol/handshake internal/protocol/schema
+//go:embed internal/protocol/differences.go internal/protocol/handshake internal/protocol/schema
 //go:embed internal/process/backoff internal/process/buildinfo internal/process/childproc internal/process/socketdir
 //go:embed internal/process/filelock
 //go:embed internal/text/atomicfile internal/text/line internal/text/secretfile internal/text/semver

@@ -4,6 +4,7 @@ package plugins_test
 
 import (
 	"context"
+	"math"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -53,16 +54,23 @@ func TestChecksOfACallAllocateLittle(t *testing.T) {
 		}
 	}
 	// The least of some: health and the collector allocate now and then.
+	// AllocsPerRun rounds down, so it counts a whole batch.
 	least := func(call func()) float64 {
-		n := testing.AllocsPerRun(200, call)
-		for range 4 {
-			n = min(n, testing.AllocsPerRun(200, call))
+		const calls = 200
+		batch := func() {
+			for range calls {
+				call()
+			}
 		}
-		return n
+		n := testing.AllocsPerRun(1, batch)
+		for range 4 {
+			n = min(n, testing.AllocsPerRun(1, batch))
+		}
+		return n / calls
 	}
 	with, without := least(checked), least(alone)
 	t.Logf("%v allocations a call, %v by gRPC alone", with, without)
-	if with-without > most {
+	if math.Round(with-without) > most {
 		t.Errorf("the checks of a call add %v allocations: allowed are %d", with-without, most)
 	}
 }

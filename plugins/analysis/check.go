@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/dodona-project/dodona/internal/evidence/classify"
+	"github.com/dodona-project/dodona/internal/protocol"
 	"github.com/dodona-project/dodona/internal/text/line"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -149,8 +149,8 @@ func join(why, detail string) string {
 func differencesOf(r *pluginv1.EvaluateReply, redact func(string) string) (names []string) {
 	for _, name := range r.GetDifferences() {
 		isLine := strings.TrimSpace(name) != "" && line.Is(name)
-		valid := isLine && len(name) <= classify.MaxOwnName && redact(name) == name
-		if valid && len(names) < classify.MaxOwn {
+		valid := isLine && len(name) <= protocol.MaxDifferenceBytes && redact(name) == name
+		if valid && len(names) < protocol.MaxDifferences {
 			names = append(names, name)
 		}
 	}

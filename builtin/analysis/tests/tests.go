@@ -8,8 +8,8 @@ import (
 	"encoding/json"
 	"slices"
 
-	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/releasetests"
+	"github.com/dodona-project/dodona/internal/protocol"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -58,7 +58,7 @@ func Evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Evalu
 
 // differences names the regressions, or their suites if a breach cannot have that many names.
 func differences(regressions []*donav1.TestCase) []string {
-	if len(regressions) <= classify.MaxOwn {
+	if len(regressions) <= protocol.MaxDifferences {
 		return releasetests.Names(regressions)
 	}
 	inSuite := func(test *donav1.TestCase) bool { return test.Suite != "" }

@@ -7,14 +7,14 @@ import (
 	"testing"
 
 	"github.com/dodona-project/dodona/builtin/analysis/tests"
-	"github.com/dodona-project/dodona/internal/evidence/classify"
+	"github.com/dodona-project/dodona/internal/protocol"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
 
 func TestABreachNamesItsTestsOrElseTheirSuites(t *testing.T) {
 	const passed, failed = donav1.TestCase_OUTCOME_PASSED, donav1.TestCase_OUTCOME_FAILED
-	for regressions, want := range map[int][]string{2: {"s0 > t0", "s1 > t1"}, classify.MaxOwn + 1: {"s0", "s1"}} {
+	for regressions, want := range map[int][]string{2: {"s0 > t0", "s1 > t1"}, protocol.MaxDifferences + 1: {"s0", "s1"}} {
 		results := &donav1.TestResults{Runs: slices.Repeat([]*donav1.TestRun{{Requests: 1}}, 4), Message: "private"}
 		for n := range regressions {
 			outcomes := []donav1.TestCase_Outcome{passed, failed, passed, failed}

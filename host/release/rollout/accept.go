@@ -12,6 +12,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
+	"github.com/dodona-project/dodona/internal/protocol"
 	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	"github.com/dodona-project/dodona/internal/spec/rehearse"
@@ -27,8 +28,8 @@ func checkAccept(req *donav1.ControlRolloutRequest) error {
 		if err := cmp.Or(comparison.CheckAcceptable(text), limits.Text(text, limits.ReasonLen)); err != nil && text != comparison.Migration {
 			return refusal.Field(fmt.Sprintf("differences[%d]", i), "%v; got %s", err, limits.Quote(text))
 		}
-		if n := len(classify.Unescaped(text)); n > classify.MaxOwnName {
-			return refusal.Field(fmt.Sprintf("differences[%d]", i), "must have a name of at most %d bytes, got %d", classify.MaxOwnName, n)
+		if n := len(classify.Unescaped(text)); n > protocol.MaxDifferenceBytes {
+			return refusal.Field(fmt.Sprintf("differences[%d]", i), "must have a name of at most %d bytes, got %d", protocol.MaxDifferenceBytes, n)
 		}
 	}
 	return refusal.Check("variant", limits.OptionalName(req.GetVariant()))

@@ -9,6 +9,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/releasetests"
+	"github.com/dodona-project/dodona/internal/protocol"
 	"github.com/dodona-project/dodona/internal/spec/comparegate"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -24,8 +25,8 @@ func exceededLimit(differences []string) int {
 	switch {
 	case len(differences)-own > comparegate.MaxAccepted:
 		return comparegate.MaxAccepted
-	case own > classify.MaxOwn:
-		return classify.MaxOwn
+	case own > protocol.MaxDifferences:
+		return protocol.MaxDifferences
 	}
 	return 0
 }

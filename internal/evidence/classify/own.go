@@ -9,14 +9,8 @@ import (
 // same string or its suite covers it, so it has no effect on the built-in checks or on another check.
 const ownPrefix = "check:"
 
-const (
-	// MaxOwn limits the names of one breach, and those that are accepted for one variant.
-	MaxOwn = 1000
-	// MaxOwnName limits the bytes of such a name, as its check spells it.
-	MaxOwnName = 256
-	// SuiteSeparator follows the suite in a name.
-	SuiteSeparator = " > "
-)
+// SuiteSeparator follows the suite in a name.
+const SuiteSeparator = " > "
 
 // Commas separate the differences in a Kubernetes annotation.
 var (
