@@ -61,8 +61,17 @@ func (l pipeListener) Close() error {
 
 func (pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
 
+// dial buffers one write in each direction. Otherwise two sides that close together would block each
+// other for 5 s with their TLS alerts.
 func (l pipeListener) dial(context.Context, string, string) (net.Conn, error) {
-	near, far := net.Pipe()
+	near, nearRelay := net.Pipe()
+	far, farRelay := net.Pipe()
+	relay := func(to, from net.Conn) {
+		_, _ = io.Copy(to, from)
+		_ = to.Close()
+	}
+	go relay(nearRelay, farRelay)
+	go relay(farRelay, nearRelay)
 	l.conns <- far
 	return near, nil
 }

@@ -102,7 +102,7 @@ func (m *masker) find(v view, isName bool) (spans []span) {
 func maskTokens(text string) string {
 	return token.ReplaceAllStringFunc(text, func(match string) string {
 		start := strings.LastIndexByte(match, ' ') + 1
-		if oneWord.MatchString(match[start:]) {
+		if isWord(match[start:]) {
 			return match
 		}
 		return match[:start] + hidden

@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/site/container"
 	"github.com/dodona-project/dodona/cmd/dona/internal/site/envflags"
@@ -33,7 +35,6 @@ var (
 	secretName = regexp.MustCompile(`(?i)` + secretWords + `|(?:^|[_-])(?:key|pass|pw|pin|auth|dsn|salt)(?:$|[_-])|[_-]pwd$`)
 	// ordinaryName matches the variables of a shell or a service manager, which appear in every stack trace.
 	ordinaryName = regexp.MustCompile(`^(?:_|PATH|HOME|(?:OLD)?PWD|SHELL|USER|LOGNAME|LANG|LC_\w+|(?:COLOR)?TERM|TZ|TMPDIR|(?:XDG|DBUS|SSH)_\w+|\w+_DIRECTORY)$`)
-	oneWord      = regexp.MustCompile(`^\pL{1,15}$`)
 	notASecret   = regexp.MustCompile(`(?i)^(?:true|false|none|null|\d{1,5})$`)
 
 	// assignment finds the secrets of a command, such as TOKEN=abc or --password abc.
@@ -66,10 +67,10 @@ func newSecrets(env []string, command string, others []string) *secrets {
 		}
 	}
 	for _, match := range assignment.FindAllStringSubmatch(command, -1) {
-		s.add(match[1], secret{hidden, !oneWord.MatchString(match[1]), true})
+		s.add(match[1], secret{hidden, !isWord(match[1]), true})
 	}
 	for _, text := range append(envflags.Passwords(command), others...) {
-		s.add(text, secret{hidden, !oneWord.MatchString(text), true})
+		s.add(text, secret{hidden, !isWord(text), true})
 	}
 	return s
 }
@@ -83,15 +84,21 @@ func (s *secrets) addVariable(name, value string) {
 		s.add(value, secret{label, !isShortWord(value), true})
 	case len(value) >= minValue && !container.IsOwnVariable(name):
 		isOpaque := !strings.ContainsAny(value, "/ ")
-		s.add(value, secret{label, !oneWord.MatchString(value), isOpaque})
+		s.add(value, secret{label, !isWord(value), isOpaque})
 	}
 	for _, password := range envflags.Passwords(value) {
 		s.add(password, secret{label, !isShortWord(password), true})
 	}
 }
 
+// isWord reports whether a text could be an ordinary word.
+func isWord(text string) bool {
+	const longest = 15
+	return text != "" && utf8.RuneCountInString(text) <= longest && strings.TrimFunc(text, unicode.IsLetter) == ""
+}
+
 // isShortWord reports whether a value is likely a part of names, as with SESSION_DRIVER=file.
-func isShortWord(value string) bool { return len(value) < minValue && oneWord.MatchString(value) }
+func isShortWord(value string) bool { return len(value) < minValue && isWord(value) }
 
 // add also covers the text in base64.
 func (s *secrets) add(text string, kind secret) {
@@ -118,7 +125,7 @@ func (s *secrets) observe(header http.Header) {
 		_, isKnown := s.known[text]
 		if !isKnown && len(text) >= minValue && s.observed < maxObserved {
 			s.observed += len(text)
-			s.add(text, secret{hidden, !oneWord.MatchString(text), true})
+			s.add(text, secret{hidden, !isWord(text), true})
 		}
 	}
 }

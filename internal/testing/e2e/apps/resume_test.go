@@ -73,7 +73,7 @@ const (
 	viteJobs  = "Releases/vite Explore/vite"
 	allJobs   = viteJobs + " Releases/hexo"
 	guideJobs = "RealSites ShipImage ShipDirectory ShipResults ShipLimits ShipTasks ShipAddedMachine ShipSequence ShipImageResults " +
-		"ApplicationDirectory ApplicationImage NextDirectory NextImage PackagedBackup UpgradedServer Website"
+		"ShipOwnTests ShipImageOwnTests ApplicationDirectory ApplicationImage NextDirectory NextImage PackagedBackup UpgradedServer Website"
 )
 
 func TestResume(t *testing.T) {
