@@ -51,10 +51,11 @@ func manualProblems(t *testing.T, tree fs.FS) (problems []string) {
 	links := map[string][]string{}
 	for page, prose := range pages {
 		links[path.Dir(page)] = append(links[path.Dir(page)], page)
-		// The generated page has messages such as TestLease.
-		mayName := page == "docs/contributing/development.md" || page == "docs/reference/api-control-plane.md"
-		if name := testName.FindString(prose); name != "" && !mayName {
-			problems = append(problems, page+": mentions test "+name)
+		// A name with its own heading is a message of the API, such as TestLease.
+		headings := anchors(prose)
+		names := slices.DeleteFunc(testName.FindAllString(prose, -1), func(name string) bool { return headings[strings.ToLower(name)] })
+		if len(names) > 0 && page != "docs/contributing/development.md" {
+			problems = append(problems, page+": mentions test "+names[0])
 		}
 		for _, m := range linkTarget.FindAllStringSubmatch(codeSpan.ReplaceAllString(prose, ""), -1) {
 			if strings.Contains(m[1], ":") {

@@ -262,7 +262,7 @@ func (c *client) openFailed(w *way, err error) bool {
 
 // failingStatus reports whether the response suggests trying another proxy.
 func (c *client) failingStatus(w *way) (outlier.Cause, bool) {
-	if c.isRefusal() {
+	if c.isRefusal(c.p.Status) {
 		return outlier.Ban, true
 	}
 	failed := false

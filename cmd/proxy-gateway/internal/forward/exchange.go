@@ -92,7 +92,7 @@ func (c *client) exchange() bool {
 	}
 	var last ending
 	if no == nil {
-		c.status, c.p.ProxyID, c.refused = c.p.Status, c.proxyID, c.isRefusal()
+		c.status, c.p.ProxyID, c.refused = c.p.Status, c.proxyID, c.isRefusal(c.p.Status)
 		c.s.Stats.Led[min(c.status, 599)].Add(1)
 		if c.status == http.StatusSwitchingProtocols {
 			c.w.Append(func(to []byte) []byte { return append(c.p.Append(to, 1, false), r.Buffered()...) })

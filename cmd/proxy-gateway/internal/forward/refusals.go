@@ -58,26 +58,26 @@ func (c *client) identify() {
 	c.page.Request = c.page.URL + c.credentials + others + 1
 }
 
-func (c *client) isBanStatus() bool {
-	return slices.Contains(c.routing.BanStatuses, uint32(c.p.Status))
+func (c *client) isBanStatus(status int) bool {
+	return c.routing != nil && slices.Contains(c.routing.BanStatuses, uint32(status))
 }
 
-// isRefusal reports whether the site has refused the request.
-func (c *client) isRefusal() bool {
-	return c.p.Status == http.StatusForbidden || c.p.Status == http.StatusTooManyRequests || c.isBanStatus()
+// isRefusal reports whether a status is a site's refusal.
+func (c *client) isRefusal(status int) bool {
+	return status == http.StatusForbidden || status == http.StatusTooManyRequests || c.isBanStatus(status)
 }
 
 // noteRefusal completes the failure that fail has just recorded. After a 429, it pauses the pair
 // and returns for how long.
 func (c *client) noteRefusal(w *way) (pause time.Duration) {
 	f := &c.failures[len(c.failures)-1]
-	f.ByURL = c.isBanStatus() && !c.retryable()
+	f.ByURL = c.isBanStatus(c.p.Status) && !c.retryable()
 	slowDown := c.p.Status == http.StatusTooManyRequests
 	c.s.retries.Refused(c.page, f.ProxyID, slowDown)
 	if !slowDown {
 		return 0
 	}
-	if !c.isBanStatus() {
+	if !c.isBanStatus(c.p.Status) {
 		f.Cause = outlier.Unrelated
 	}
 	if !w.lease.Reusable() { // a rotating endpoint's next connection has another exit
@@ -99,7 +99,7 @@ func (c *client) retryRefused(w *way, pause time.Duration) (next *way, no *refus
 	// A write, or a login from another address, is sent only if the routing lists the status as a ban.
 	isWrite := c.q.Method == http.MethodPut || c.q.Method == http.MethodDelete
 	risky := isWrite || c.loggedIn(c.routing)
-	if risky && !c.isBanStatus() || c.s.Limits.Retries < 0 {
+	if risky && !c.isBanStatus(c.p.Status) || c.s.Limits.Retries < 0 {
 		return nil, nil
 	}
 	mayRetry := c.mayRetryRefused(pause > 0)

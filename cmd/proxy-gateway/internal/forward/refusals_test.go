@@ -276,22 +276,21 @@ func TestSessionsAndPauses(t *testing.T) {
 }
 
 func TestReportedPauseAppliesToItsClient(t *testing.T) {
-	s := startGuarded(t, 2, nil, always("200 OK"))
-	for i, p := range s.rule.proxies {
-		if got := s.do(banAs(":", "url=https://shop.example/&status=429&retry_after=600&proxy="+p.id)); got.status != 200 {
+	p := startMocks(t, 2, withLogins)
+	tunnel := strings.Replace(getAs("al:x"), "GET http://shop.example/ ", "CONNECT shop.example:443 ", 1)
+	if !strings.HasPrefix(tunnel, "CONNECT") {
+		t.Fatalf("no tunnel: %q", tunnel)
+	}
+	for i, m := range p.mocks {
+		if got := p.do(banAs("al:x", "url=https://shop.example/&status=429&retry_after=600&proxy="+m.id)); got.status != 200 {
 			t.Fatalf("got %+v", got)
 		}
-		if got := s.repeat(4, connectShop); got[p.id] > 0 || got[""] != 4*i {
+		if got := p.repeat(4, tunnel); got[m.id] > 0 || got[""] != 4*i {
 			t.Errorf("after %d reports: %v", i+1, got)
 		}
 	}
-	other, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}).Dial("tcp", s.address)
-	if err != nil {
-		t.Skip("no second loopback address:", err)
-	}
-	defer func() { _ = other.Close() }()
-	if got := talk(t, other, bufio.NewReader(other), http.MethodGet, getShop); got.status != 200 {
-		t.Errorf("another client got %+v", got)
+	if got := p.repeat(4, getAs("bo:y")); len(got) != 2 || got[""] > 0 {
+		t.Errorf("another client got %v", got)
 	}
 }
 

@@ -2,7 +2,6 @@ package forward
 
 import (
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/accesslog"
@@ -101,7 +100,7 @@ func (c *client) noteAttempt(o *worker.Outcome) (ready bool) {
 	if !c.lastFailed {
 		return true
 	}
-	if o.Stage == headers && c.isRefusalStatus(o.Status) {
+	if o.Stage == headers && c.isRefusal(o.Status) {
 		o.Refused, c.lastFailed = true, false
 		return true
 	}
@@ -117,13 +116,6 @@ func (c *client) noteAttempt(o *worker.Outcome) (ready bool) {
 	}
 	c.doubtful = append(c.doubtful, *o)
 	return false
-}
-
-func (c *client) isRefusalStatus(status int) bool {
-	if status == http.StatusForbidden || status == http.StatusTooManyRequests {
-		return true
-	}
-	return c.routing != nil && slices.Contains(c.routing.BanStatuses, uint32(status))
 }
 
 // reachedProxy reports whether a failed attempt got past connecting and logging in to the proxy.

@@ -36,9 +36,12 @@ func TestTablesOfSitesAreBounded(t *testing.T) {
 			}
 		}
 	}
-	got := []int{int(d.Ejected()), len(d.sites), len(d.records), max(d.suspects, maxSuspects), len(d.detours), int(d.Evicted())}
-	if want := []int{MaxSiteBans, MaxSiteBans, MaxSiteBans, maxSuspects, maxDetours, extra + 1}; !slices.Equal(got, want) {
+	got := []int{int(d.Ejected()), len(d.sites), len(d.records), len(d.detours), int(d.Evicted())}
+	if want := []int{MaxSiteBans, MaxSiteBans, MaxSiteBans, maxDetours, extra + 1}; !slices.Equal(got, want) {
 		t.Errorf("the sizes are %v, want %v", got, want)
+	}
+	if d.suspects != maxSuspects && d.suspects != maxSuspects-1 { // a site's two suspects are dropped together
+		t.Errorf("%d suspects are kept, want %d", d.suspects, maxSuspects)
 	}
 	d.Retain(func(string, uint32) bool { return false })
 	if d.Ejected() != 0 || len(d.sites) != 0 {

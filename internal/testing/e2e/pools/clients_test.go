@@ -155,3 +155,19 @@ func TestGuideLoopsPassOnRetryAfter(t *testing.T) {
 		}
 	})
 }
+
+// With more exits than attempts, the gateway never has to answer 429 itself.
+func TestGuideLoopsOutlastALimitOnEveryExit(t *testing.T) {
+	forEachLoop(t, func(s *sandbox, crawl func(*shop, int)) {
+		const exits, pause = 8, 3 * time.Second
+		site := startShop(s, slices.Repeat([]string{"DE"}, exits), func(w http.ResponseWriter, log []shopVisit) {
+			if last := log[len(log)-1]; last.at.Sub(log[0].at) < pause {
+				w.Header().Set("Retry-After", fmt.Sprint(pause.Seconds()))
+				w.WriteHeader(http.StatusTooManyRequests)
+			} else {
+				fmt.Fprint(w, "page ", last.path)
+			}
+		})
+		crawl(site, 2)
+	})
+}
