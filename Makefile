@@ -176,7 +176,7 @@ test-dist: dist-quick ## install and run the packages and the image; requires ro
 	$(GO) -C .ci/dist test -count=1 -vet=off -timeout 25m $(TESTFLAGS) ./acceptance -dist '$(CURDIR)/$(CACHE)/dist'
 
 .PHONY: test-setup
-test-setup: dist-quick ## follow docs/guides/website.md with the deb, systemd and a test CA; requires root on Debian
+test-setup: dist-quick ## follow docs/deploy/server.md with the deb, systemd and a test CA; requires root on Debian
 	@.ci/install $(SETUP_TOOLS)
 	$(GO) -C .ci/dist test -v -count=1 -vet=off -timeout 40m -tags systemd -run '^TestWebsite' ./acceptance -dist '$(CURDIR)/$(CACHE)/dist'
 

@@ -26,7 +26,7 @@ the machine from which you install plugins, or give it to root before you start 
   sudo mkdir -p /etc/dona && sudo mv -i %[1]s %[2]s && sudo chown root %[2]s`
 
 	missingKeyAdvice = `If the cluster uses cluster plugins, also copy their public signing keys to this host, and
-set plugins.signing_keys_file before you start it. See docs/operations/cluster-plugins.md.`
+set plugins.signing_keys_file before you start it. See docs/plugins/install.md.`
 )
 
 // setUpPluginKey makes the host in dir trust the keys that it was given or, for a new cluster, a

@@ -1,5 +1,5 @@
 // Command proxy-checker runs health checks of upstream proxies and service endpoints for a
-// control plane, from its own network location. See docs/reference/checker.md.
+// control plane, from its own network location. See docs/pools/production.md.
 package main
 
 import (

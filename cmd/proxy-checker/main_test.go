@@ -65,5 +65,5 @@ func TestUsage(t *testing.T) {
 func TestPage(t *testing.T) {
 	var help, none bytes.Buffer
 	run([]string{"-help"}, nil, &help, &none)
-	startuptest.Page(t, "../../docs/reference/checker.md", help.String(), metrics{})
+	startuptest.Page(t, "../../docs/pools/production.md", help.String(), metrics{})
 }

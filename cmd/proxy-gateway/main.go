@@ -1,6 +1,6 @@
 // Command proxy-gateway is the egress data plane: a forward proxy that sends its clients'
 // requests through the upstream proxies that a control plane assigns to it. See
-// docs/reference/gateway.md.
+// docs/pools/gateway.md.
 package main
 
 import (

@@ -37,7 +37,7 @@ func TestPage(t *testing.T) {
 	for _, m := range lists {
 		keys = append(keys, strings.Split(m[1], ", ")...)
 	}
-	startuptest.Page(t, "../../docs/reference/gateway.md", help.String(), metrics{}, keys...)
+	startuptest.Page(t, "../../docs/pools/gateway.md", help.String(), metrics{}, keys...)
 }
 
 // Settings that do not hold end with the code of their kind, a text that says what to do,

@@ -67,6 +67,6 @@ func run(args []string, stdout, stderr io.Writer) int {
 		fmt.Fprintln(stderr, "egress: FAILED:", err)
 		return exitFailed
 	}
-	fmt.Fprintln(stdout, "\nAll checks passed. To serve your own list, see docs/guides/proxy-list.md.")
+	fmt.Fprintln(stdout, "\nAll checks passed. To serve your own list, see docs/pools/serve.md.")
 	return exitOK
 }

@@ -39,7 +39,7 @@ func TestGuideScriptAsAdvice(t *testing.T) {
 	if _, err := exec.LookPath("python3"); err != nil {
 		t.Skip("missing tool: python3")
 	}
-	out, err := exec.Command("python3", "-c", scriptDriver, "../../docs/guides/canary-checks.md").CombinedOutput()
+	out, err := exec.Command("python3", "-c", scriptDriver, "../../docs/releases/checks.md").CombinedOutput()
 	t.Logf("%s", out)
 	if err != nil {
 		t.Error(err)

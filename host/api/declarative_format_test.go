@@ -249,7 +249,7 @@ func TestApplySchema(t *testing.T) {
 	}
 	schema, err := jsonschema.NewCompiler().Compile(path)
 	fatal(t, err)
-	guide, err := os.ReadFile("../../docs/guides/gitops.md")
+	guide, err := os.ReadFile("../../docs/services/files.md")
 	fatal(t, err)
 	_, example, _ := strings.Cut(string(guide), "```yaml\n")
 	example, _, _ = strings.Cut(example, "```")

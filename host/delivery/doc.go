@@ -1,5 +1,5 @@
 // Package delivery manages artifacts, releases and deployments. host/api and
-// host/apply call the [Controller], and package host runs it. See docs/reference/deployments.md.
+// host/apply call the [Controller], and package host runs it. See docs/releases/control.md.
 //
 // An artifact is a build with its digest. A release binds an artifact to a variant and a
 // configuration. Both are immutable. A deployment waits for the variant's endpoints to

@@ -62,7 +62,7 @@ func TestGuideExamples(t *testing.T) {
 		t.Setenv(name, address)
 	}
 	t.Setenv("ZULIP_AUTHORIZATION", "Basic Ym90OmtleQ==")
-	guide, err := os.ReadFile("../../docs/operations/notifications.md")
+	guide, err := os.ReadFile("../../docs/operations/monitoring.md")
 	must(t, err)
 	examples := regexp.MustCompile("(?s)```yaml\n(receivers:.*?)```").FindAllStringSubmatch(string(guide), -1)
 	readers := map[string]func(*testing.T, request) (text, link string){"teams": readTeams, "discord": readDiscord, "zulip": readZulip}

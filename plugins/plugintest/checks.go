@@ -26,7 +26,7 @@ func checkStart(ctx context.Context, r *run) error {
 	s, err := open(ctx, r.target)
 	if err != nil {
 		r.output = startOutput(err)
-		return broke("resolve the startup error; plugins must implement docs/reference/plugin-protocol.md, and docs/operations/troubleshooting.md lists common errors", "%v", err)
+		return broke("resolve the startup error; plugins must implement docs/plugins/protocol.md, and docs/operations/troubleshooting.md lists common errors", "%v", err)
 	}
 	r.open = append(r.open, s.close)
 	if _, stdout := s.output(); len(stdout) > 0 {

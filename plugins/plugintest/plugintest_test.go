@@ -121,13 +121,13 @@ func TestEachCheckFails(t *testing.T) {
 
 // The page that authors read has every check.
 func TestThePageHasEveryCheck(t *testing.T) {
-	page, err := os.ReadFile("../../docs/reference/plugin-protocol.md")
+	page, err := os.ReadFile("../../docs/plugins/protocol.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, p := range Checks() {
 		if !regexp.MustCompile("(?m)^\\|.*`" + p.Check + "`.*\\|.*\\|$").Match(page) {
-			t.Errorf("docs/reference/plugin-protocol.md has no row for the check %s: %s", p.Check, p.Text)
+			t.Errorf("docs/plugins/protocol.md has no row for the check %s: %s", p.Check, p.Text)
 		}
 	}
 }

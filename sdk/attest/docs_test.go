@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// TestDocumentedCheck runs the very commands of docs/operations/audit.md, on what is
+// TestDocumentedCheck runs the very commands of docs/services/audit.md, on what is
 // honest and on what is not.
 func TestDocumentedCheck(t *testing.T) {
 	if testing.Short() {
@@ -23,7 +23,7 @@ func TestDocumentedCheck(t *testing.T) {
 			t.Skip("missing tool: " + tool)
 		}
 	}
-	page, err := os.ReadFile("../../docs/operations/audit.md")
+	page, err := os.ReadFile("../../docs/services/audit.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	previewPage     = "guides/previews.md"
+	previewPage     = "releases/control.md"
 	approvalHeading = "Show a version to your team first"
 	testsHeading    = "Run your tests before each release"
 )

@@ -31,7 +31,7 @@ def app(environ: dict[str, Any], start_response: Any) -> list[bytes]:
 `
 
 // sitePages describe a server that dona setup has prepared. No two of their sections have the same heading.
-var sitePages = []string{"guides/website.md", "guides/containers.md", "guides/application.md", "guides/server.md"}
+var sitePages = []string{"deploy/server.md", "deploy/ship.md", "deploy/ship.md", "deploy/server.md"}
 
 // guide returns the command blocks of a section of the sitePages.
 func guide(t *testing.T, heading string) []string { return guideBlocks(t, heading, "sh") }
@@ -48,7 +48,7 @@ func guideBlocks(t *testing.T, heading, language string) []string {
 
 // manualSteps returns the commands that do the same without dona ship.
 func manualSteps(t *testing.T, heading string) []string {
-	return pageBlocks(t, "guides/systemctl.md", heading, "sh")
+	return pageBlocks(t, "deploy/systemd.md", heading, "sh")
 }
 
 func pageBlocks(t *testing.T, page, heading, language string) (blocks []string) {
@@ -96,7 +96,7 @@ func TestWebsite(t *testing.T) {
 func testWebsiteGuide(t *testing.T, n *network) {
 	m := n.newMachine(t, 5)
 	localize := strings.NewReplacer("example.com", "example.net", "example.org", "www.example.net").Replace
-	_, page, _ := strings.Cut(readFile(t, root+"/docs/guides/website.md"), "\n## Set up the server\n")
+	_, page, _ := strings.Cut(readFile(t, root+"/docs/deploy/server.md"), "\n## Set up the server\n")
 	walkthrough, err := transcript.Parse(localize(page), true)
 	check(t, err)
 	m.write(t, "/mnt/walkthrough.sh", walkthrough.Script)

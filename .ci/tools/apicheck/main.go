@@ -19,7 +19,7 @@ import (
 	"golang.org/x/tools/go/packages"
 )
 
-// supportedRow matches a row of the table in docs/guides/go-sdk.md.
+// supportedRow matches a row of the table in docs/services/go.md.
 var supportedRow = regexp.MustCompile("(?m)^\\| \\[`([a-z0-9/]+)`\\]")
 
 // exposed are the packages whose types the others expose. They are checked even if a release's
@@ -71,7 +71,7 @@ func check(releasedDir, currentDir string) (breaks []string, err error) {
 
 // supported returns the patterns of the packages that a release's manual supports.
 func supported(dir string) (patterns []string, err error) {
-	guide := filepath.Join(dir, "docs/guides/go-sdk.md")
+	guide := filepath.Join(dir, "docs/services/go.md")
 	text, err := os.ReadFile(guide)
 	if err != nil {
 		return nil, err

@@ -12,7 +12,7 @@ import (
 func module(t *testing.T, changed map[string]string) string {
 	files := map[string]string{
 		"go.mod":                "module m\n",
-		"docs/guides/go-sdk.md": "| [`sdk/plugin`](../../sdk/plugin) | Write a plugin |\n",
+		"docs/services/go.md": "| [`sdk/plugin`](../../sdk/plugin) | Write a plugin |\n",
 		"sdk/plugin/p.go":       "package p\nconst SDKVersion = `1`\nfunc Serve() {}\n",
 		"host/p.go":             "package p\nfunc Run() {}\n",
 	}

@@ -218,12 +218,12 @@ func TestRequest(t *testing.T) {
 		t.Errorf("sent %s (%s, %s)\nwant %s", got, kind, token, want)
 	}
 	// The documentation shows the same body.
-	page, err := os.ReadFile("../../../docs/reference/plugins/analysis-webhook.md")
+	page, err := os.ReadFile("../../../docs/plugins/analyses.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if flat := strings.Join(strings.Fields(string(page)), ""); !strings.Contains(flat, strings.ReplaceAll(want, " ", "")) {
-		t.Error("docs/reference/plugins/analysis-webhook.md does not show this body")
+		t.Error("docs/plugins/analyses.md does not show this body")
 	}
 	// Little is known of a rollout that has just begun; it is still JSON.
 	if evaluate(t, c, &pluginv1.EvaluateRequest{}); !json.Valid([]byte(got)) || !strings.Contains(got, `"query":{"name":""}`) {

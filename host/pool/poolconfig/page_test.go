@@ -70,10 +70,10 @@ func TestRenderKnowsEveryKey(t *testing.T) {
 	}
 }
 
-// TestThePageHasEveryKey compares docs/reference/proxy-pools.md with the keys, and parses
+// TestThePageHasEveryKey compares docs/pools/production.md with the keys, and parses
 // its examples and those of the guide.
 func TestThePageHasEveryKey(t *testing.T) {
-	raw, err := os.ReadFile("../../../docs/reference/proxy-pools.md")
+	raw, err := os.ReadFile("../../../docs/pools/production.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,21 +87,21 @@ func TestThePageHasEveryKey(t *testing.T) {
 		last := rest[strings.LastIndexByte(rest, '.')+1:]
 		row := strings.NewReplacer("upstreams.", "upstreams[].", "targets.", "targets[].").Replace(rest)
 		if !ok || !strings.Contains(table, "`"+row+"`") && !strings.Contains(table, ", `"+last+"` |") {
-			t.Errorf("docs/reference/proxy-pools.md has no row for %s", key)
+			t.Errorf("docs/pools/production.md has no row for %s", key)
 		}
 	}
 	for _, d := range []time.Duration{DefaultTTL, DefaultSourceEvery, DefaultWait, DefaultTargetEvery, DefaultSafetyMargin, DefaultSnapshotValidity, DefaultSessionTTL, DefaultMaxStaleAge} {
 		if !strings.Contains(page, "| `"+strict.Short(d)+"` |") {
-			t.Errorf("docs/reference/proxy-pools.md has no default of %s", strict.Short(d))
+			t.Errorf("docs/pools/production.md has no default of %s", strict.Short(d))
 		}
 	}
-	guide, err := os.ReadFile("../../../docs/guides/proxy-pools.md")
+	guide, err := os.ReadFile("../../../docs/pools/production.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	examples := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(page+string(guide), -1)
 	if len(examples) == 0 {
-		t.Error("docs/reference/proxy-pools.md has no example")
+		t.Error("docs/pools/production.md has no example")
 	}
 	for _, e := range examples {
 		if c, err := Parse("proxy-pools.md", e[1]); err != nil || len(c.Warnings()) > 0 {

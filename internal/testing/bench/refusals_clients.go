@@ -84,7 +84,7 @@ func (c *crawler) politely(page *url.URL) bool {
 	return false
 }
 
-// reporting is the loop of docs/guides/gateway.md, with a 403 as the sign of a ban.
+// reporting is the loop of docs/pools/gateway.md, with a 403 as the sign of a ban.
 func (c *crawler) reporting(page *url.URL) bool {
 	for attempt := range crawlerAttempts {
 		proxy := *c.gateway

@@ -4383,7 +4383,7 @@ func (x *SetRoutingRequest) GetKeepEnabled() bool {
 type ImportProxiesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Upstream      string                 `protobuf:"bytes,1,opt,name=upstream,proto3" json:"upstream,omitempty"`
-	List          string                 `protobuf:"bytes,2,opt,name=list,proto3" json:"list,omitempty"` // one proxy per line, without credentials; see docs/reference/proxy-lists.md
+	List          string                 `protobuf:"bytes,2,opt,name=list,proto3" json:"list,omitempty"` // one proxy per line, without credentials; see docs/pools/serve.md
 	Ttl           *durationpb.Duration   `protobuf:"bytes,3,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

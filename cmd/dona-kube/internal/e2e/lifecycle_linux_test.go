@@ -69,7 +69,7 @@ type lifecycle struct{ *release }
 
 // guideManifests returns the Kubernetes objects in the guide.
 func (s *sandbox) guideManifests() (manifests []string) {
-	text, err := os.ReadFile(repository + "/docs/guides/kubernetes.md")
+	text, err := os.ReadFile(repository + "/docs/deploy/kubernetes.md")
 	s.check(err)
 	for _, example := range regexp.MustCompile("(?s)```yaml\n(apiVersion:.*?)```").FindAllSubmatch(text, -1) {
 		if text := string(example[1]); !strings.Contains(text, "HTTPRoute") { // which requires CRDs

@@ -31,9 +31,9 @@ type release struct {
 
 // guide returns the YAML example in the guide or the reference that starts with key.
 func (s *sandbox) guide(key string) string {
-	text, err := os.ReadFile(repository + "/docs/guides/kubernetes.md")
+	text, err := os.ReadFile(repository + "/docs/deploy/kubernetes.md")
 	s.check(err)
-	reference, err := os.ReadFile(repository + "/docs/reference/kubernetes.md")
+	reference, err := os.ReadFile(repository + "/docs/deploy/kubernetes.md")
 	s.check(err)
 	example := regexp.MustCompile("(?s)```yaml\n(" + key + "[:/].*?)```").FindSubmatch(append(text, reference...))
 	if example == nil {

@@ -18,9 +18,9 @@ import (
 	"github.com/dodona-project/dodona/internal/testing/systest"
 )
 
-// recipe returns the text that follows start in docs/reference/https.md, to the end of its code block.
+// recipe returns the text that follows start in docs/services/proxy.md, to the end of its code block.
 func recipe(t *testing.T, start string, replacements ...string) string {
-	_, text, found := strings.Cut(readFile("../../../../docs/reference/https.md"), start)
+	_, text, found := strings.Cut(readFile("../../../../docs/services/proxy.md"), start)
 	if !found {
 		t.Fatalf("the page lacks %q", start)
 	}

@@ -197,7 +197,7 @@ func TestProbes(t *testing.T) {
 }
 
 func manualExample(a *author) string {
-	page, err := os.ReadFile(filepath.Join(checkout, "docs/reference/writing-plugins.md"))
+	page, err := os.ReadFile(filepath.Join(checkout, "docs/plugins/write.md"))
 	systest.Must(a, err)
 	fence := map[string]string{Python: "python", Node: "ts"}[a.lang]
 	_, section, _ := strings.Cut(string(page), "## Example: an HTTP probe")

@@ -104,7 +104,7 @@ proxy:
   # believed. Without them, all visitors behind one ingress pod have the same address.
   trustedProxies: []
   # Once a boundary exists, the proxy needs its region in args, such as --region=eu-west.
-  # docs/guides/residency.md shows how to take the region from the node's label.
+  # docs/services/residency.md shows how to take the region from the node's label.
   # The service name in its identity, for sharing rules.
   caller: dona-proxy
   service: {type: ClusterIP, annotations: {}}

@@ -13,11 +13,11 @@ const introduction = `
 
 This is the reference for the gRPC services ` + "`ControlPlane`" + `, ` + "`Variants`, `ReleaseTests`, `Sharing`, `Previews`, `Evaluations`, `HostAdmin`, `ClusterPlugins`, `Access`, `Declarative`, `EndpointSync`" + ` and ` + "`Identity`" + `,
 defined in [proto/dona/v1](../../proto/dona/v1). The ` + "`dona pool`" + ` commands, gateways and checkers
-use the [egress API](api-egress.md). Operator RPCs are also served as [HTTP/JSON](../operations/access.md#http-api).
+use the [egress API](api-egress.md). Operator RPCs are also served as [HTTP/JSON](../operations/security.md#http-api).
 
 ## For all calls
 
-**Authorization.** The caller's SPIFFE ID or [API token](../operations/access.md) determines its [role](../operations/security.md#roles). Each service's
+**Authorization.** The caller's SPIFFE ID or [API token](../operations/security.md) determines its [role](../operations/security.md#roles). Each service's
 table lists the roles allowed to call an RPC and the request field that must match the caller's
 identity. Rate limits apply per identity. With ` + "`--dev`" + `, every caller is ` + "`local:dev`" + ` and has all roles.
 
@@ -61,7 +61,7 @@ const egressIntroduction = `
 
 This is the reference for the gRPC services ` + "`WorkerControlPlane`" + `, ` + "`CheckerControlPlane`, `Members`, `PoolTraffic`" + ` and
 ` + "`PoolAdmin`" + `, defined in [proto/controlplane/v1](../../proto/controlplane/v1). Start with the
-[proxy pool reference](proxy-pools.md). Errors and durability follow the
+[proxy pool reference](../pools/production.md). Errors and durability follow the
 [control-plane conventions](api-control-plane.md#for-all-calls).
 
 **Authorization.** A worker or checker may use only the ID in its certificate. Its environment must

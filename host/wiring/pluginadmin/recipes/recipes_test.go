@@ -56,7 +56,7 @@ func must(t *testing.T, err error) {
 
 // readRecipes returns the server settings and the analysis file under each heading.
 func readRecipes(t *testing.T) map[string][2]string {
-	page, err := os.ReadFile("../../../../docs/reference/plugins/analysis-recipes.md")
+	page, err := os.ReadFile("../../../../docs/plugins/analyses.md")
 	must(t, err)
 	all := map[string][2]string{}
 	for _, m := range recipeSection.FindAllStringSubmatch(string(page), -1) {

@@ -122,7 +122,7 @@ func TestResumeAfterChanges(t *testing.T) {
 		{"docs/concepts.md", "", ""},
 		{"host/host_test.go", "", ""},
 		{"host/host.go", allJobs, guideJobs},
-		{"docs/guides/website.md", "", guideJobs},
+		{"docs/deploy/server.md", "", guideJobs},
 		{".ci/dist/acceptance/backup_test.go", "", guideJobs},
 		{"internal/testing/e2e/apps/apps_test.go", allJobs, ""},
 		{"internal/testing/e2e/apps/testdata/docsify/public/README.md", allJobs, guideJobs},

@@ -10,7 +10,7 @@ import (
 )
 
 func TestGuide(t *testing.T) {
-	const page = "docs/guides/residency.md"
+	const page = "docs/services/residency.md"
 	s := shell.New(t, "python3", "curl", "script", "stty")
 	const nextStep = "\n## Catch an instance in the wrong region\n"
 	start, rest, found := strings.Cut(s.Page(page), nextStep)

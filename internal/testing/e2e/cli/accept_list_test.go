@@ -33,7 +33,7 @@ func TestGuideDeclaresIntendedChanges(t *testing.T) {
   rehearse: true, rehearse_paths: [/offers, /blog/first, /account, /cart]}}`)
 	s.sh("dona apply -f settings.yaml")
 
-	s.Write("dona.yaml", s.codeBlock("docs/guides/accept.md", "yaml"))
+	s.Write("dona.yaml", s.codeBlock("docs/releases/failures.md", "yaml"))
 	for _, variant := range []string{"v2", "v3", "v4"} {
 		s.sh("dona apply -f dona.yaml")
 		run(variant)

@@ -14,11 +14,11 @@ import (
 
 func TestAccessGuide(t *testing.T) {
 	s := newSandbox(t, "curl")
-	s.Write("roles.yaml", s.codeBlock("docs/operations/access.md", "yaml"))
+	s.Write("roles.yaml", s.codeBlock("docs/operations/security.md", "yaml"))
 	s.setenv("DONA_IDENTITY_ROLES_FILE=roles.yaml")
 	s.startMTLSHost("dashboard")
 	s.mustPrint(0, "viewer", "dona --identity id-dashboard whoami")
-	guide := strings.NewReplacer("127.0.0.1:7602", "$DONA_HTTP_LISTEN", "prod/", "cluster/").Replace(s.codeBlock("docs/operations/access.md", "sh"))
+	guide := strings.NewReplacer("127.0.0.1:7602", "$DONA_HTTP_LISTEN", "prod/", "cluster/").Replace(s.codeBlock("docs/operations/security.md", "sh"))
 	s.mustPrint(0, `"flag":"new-ui"`, guide+"umask 077; echo $DONA_API_TOKEN >token")
 
 	const ci = "dona --api-token-file token --ca-file $DONA_IDENTITY/bundle.pem --host $DONA_HTTP_LISTEN "

@@ -13,7 +13,7 @@ import (
 
 func TestDeclarativeGuide(t *testing.T) {
 	s := newSandbox(t)
-	example := s.codeBlock("docs/guides/gitops.md", "yaml")
+	example := s.codeBlock("docs/services/files.md", "yaml")
 	s.sh("mkdir -p config/team config/.git; echo broken >config/.git/ignored.yaml")
 	s.Write("config/team/web.yaml", strings.NewReplacer("checkout", "web", "\nvariant: v2", "\nvariant: v1").Replace(example))
 	backend := systest.Serve(t, http.NotFound) + " --region eu-west"
@@ -25,7 +25,7 @@ func TestDeclarativeGuide(t *testing.T) {
 	s.mustPrint(0, "web: unchanged", "dona diff -f config --prune")
 	s.mustPrint(0, "commit-1a2b3c", "dona attest fetch web --evidence --out report; cat report/*.json")
 	var commands string
-	for _, block := range shellBlock.FindAllStringSubmatch(s.page("docs/guides/gitops.md"), -1) {
+	for _, block := range shellBlock.FindAllStringSubmatch(s.page("docs/services/files.md"), -1) {
 		commands += strings.ReplaceAll(block[1], "checkout", "web")
 	}
 	s.mustPrint(0, "enables the flag", commands)

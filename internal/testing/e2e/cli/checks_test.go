@@ -95,7 +95,7 @@ func (b *checkBench) correctAPlugin() {
 }
 
 func (b *checkBench) dryRuns() {
-	b.Write("smoke.sh", b.codeBlock("docs/reference/plugins/analysis-exec.md", "bash")+"echo >>"+b.Path("calls")+"\n")
+	b.Write("smoke.sh", b.codeBlock("docs/plugins/analyses.md", "bash")+"echo >>"+b.Path("calls")+"\n")
 	b.settle("dona plugin cluster install --exec smoke smoke.sh")
 	b.Write("web.yaml", fmt.Sprintf(checkedService, "{name: errors, provider: my-check, max: 0.05, timeout: 1m}, {name: smoke, provider: exec, timeout: 1m}"))
 	b.mustPrint(0, "add --run smoke", "dona apply -f web.yaml --dry-run")
@@ -134,7 +134,7 @@ func (b *checkBench) brokenUpgrades() {
 	b.mustPrint(0, "the running version fails, and the new one passes", "dona plugin cluster rollback smoke")
 
 	b.settle(install("up", "echo >>"+b.Path("probed")))
-	b.Write("probe.yaml", b.codeBlock("docs/reference/trying-checks.md", "yaml"))
+	b.Write("probe.yaml", b.codeBlock("docs/releases/checks.md", "yaml"))
 	b.mustPrint(0, "add --run probe", "dona apply -f probe.yaml --dry-run")
 	b.mustPrint(0, "check     probe, for web v6\nverdict   PASS", "dona apply -f probe.yaml --dry-run --run probe")
 	b.Write("cart.yaml", "service: web\npolicy: {probe: {plugin: http, config: {allow: [loopback]}}}\n")

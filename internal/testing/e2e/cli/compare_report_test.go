@@ -117,7 +117,7 @@ func TestCompareWorkflowUpdatesOnlyItsOwnComment(t *testing.T) {
 	var workflow struct {
 		Jobs map[string]struct{ Steps []struct{ Name, Run string } }
 	}
-	_, ci, _ := strings.Cut(s.page("docs/guides/compare.md"), "```yaml\nname: Compare\n")
+	_, ci, _ := strings.Cut(s.page("docs/releases/compare.md"), "```yaml\nname: Compare\n")
 	ci, _, _ = strings.Cut(ci, "```")
 	s.must(yaml.Unmarshal([]byte(ci), &workflow))
 	steps := workflow.Jobs["compare"].Steps

@@ -54,13 +54,13 @@ func TestFlagsGuide(t *testing.T) {
 	s := newSandbox(t, "curl")
 	s.startMTLSHost("web")
 	s.registerVariants(s.dial("web"), "v1")
-	_, residency, _ := strings.Cut(s.page("docs/reference/service-files.md"), "\n## Data residency\n")
+	_, residency, _ := strings.Cut(s.page("docs/services/files.md"), "\n## Data residency\n")
 	residency, _, _ = strings.Cut(residency, "\n## ")
 	if residency == "" {
 		t.Fatal("the reference has no section on data residency")
 	}
 	var script string
-	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(s.page("docs/guides/flags.md")+residency, -1) {
+	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(s.page("docs/services/flags.md")+residency, -1) {
 		script += block[1]
 	}
 	local := strings.NewReplacer("127.0.0.1:7602", "$DONA_HTTP_LISTEN", "prod/", "cluster/", "checkout", "web")

@@ -5,5 +5,5 @@ package cli
 import "testing"
 
 func TestHealthChecksGuide(t *testing.T) {
-	newSandbox(t, "python3").runWalkthrough("docs/guides/health-checks.md", "")
+	newSandbox(t, "python3").runWalkthrough("docs/services/health.md", "")
 }

@@ -34,7 +34,7 @@ type mailbox struct {
 func (s *sandbox) newMailbox() *mailbox {
 	m := &mailbox{s: s}
 	url := "http://" + systest.Serve(s, m.ServeHTTP) + webhookPath
-	s.Write("notifications.yaml", strings.ReplaceAll(s.codeBlock("docs/operations/notifications.md", "yaml"), "checkout", "web"))
+	s.Write("notifications.yaml", strings.ReplaceAll(s.codeBlock("docs/operations/monitoring.md", "yaml"), "checkout", "web"))
 	s.Write("webhook.url", url+"\n")
 	s.Write("webhook.key", base64.StdEncoding.EncodeToString([]byte(webhookKey))+"\n")
 	s.setenv("DONA_NOTIFICATIONS_FILE=notifications.yaml", "SLACK_WEBHOOK_URL="+url+"/slack")

@@ -51,7 +51,7 @@ func TestScriptDecidesOnAnAdvisoryComparison(t *testing.T) {
 	s := newSandbox(t, "python3")
 	s.startMTLSHost("web")
 	s.setenv("DONA_PLUGIN_DIR=cluster/plugins")
-	const guide = "docs/guides/canary-checks.md"
+	const guide = "docs/releases/checks.md"
 	s.Write("failures.py", s.codeBlock(guide, "python"))
 	s.sh("dona plugin install --exec failures failures.py")
 	s.serveThreeVersions()

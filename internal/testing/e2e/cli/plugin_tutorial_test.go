@@ -20,5 +20,5 @@ func TestPluginTutorial(t *testing.T) {
 	}
 	example = replacedFile.ReplaceAllString(example, "\n```sh\ncat >$1 <<'EOF'\n${2}EOF\n```")
 	const stop = "\n```sh\nkill $(jobs -pr); wait\n```\n"
-	s.RunOnTerminal("release.md and PLUGINS.md", s.page("docs/guides/release.md")+example+stop)
+	s.RunOnTerminal("release.md and PLUGINS.md", s.page("docs/releases/first.md")+example+stop)
 }

@@ -5,5 +5,5 @@ package cli
 import "testing"
 
 func TestProxyGuide(t *testing.T) {
-	newSandbox(t, "python3", "curl").runWalkthrough("docs/guides/proxy.md", "Route requests")
+	newSandbox(t, "python3", "curl").runWalkthrough("docs/services/proxy.md", "Route requests")
 }

@@ -88,7 +88,7 @@ func TestGuidesAcceptADifference(t *testing.T) {
 func TestGuidesAddACheck(t *testing.T) {
 	g := newGuideSite(t)
 	g.sh("dona export web >unchecked.yaml")
-	g.Write("smoke.sh", g.codeBlock("docs/guides/canary-checks.md", "bash"))
+	g.Write("smoke.sh", g.codeBlock("docs/releases/checks.md", "bash"))
 	g.follow("canary-checks.md", "Export the service's settings", "Add a smoke test", "Add a Prometheus query", "Try the checks", "Turn the checks on")
 	g.instances["v2"].expectExit(6)
 
@@ -134,15 +134,15 @@ func TestFirstReleaseGuides(t *testing.T) {
 		t.Skip("missing tool: python3-grpcio")
 	}
 	const goodVersion = "\n## Release a good version\n"
-	start, rest, found := strings.Cut(s.page("docs/guides/release.md"), goodVersion)
+	start, rest, found := strings.Cut(s.page("docs/releases/first.md"), goodVersion)
 	if !found {
 		t.Fatalf("release.md has no heading %q", goodVersion)
 	}
 	readme := s.section("README.md", "Releases") + s.section("README.md", "Flags") + s.section("README.md", "Plugins")
-	s.RunOnTerminal("release.md, README.md and how-it-decides.md", start+readme+rest+s.page("docs/guides/how-it-decides.md"))
+	s.RunOnTerminal("release.md, README.md and how-it-decides.md", start+readme+rest+s.page("docs/releases/how-it-decides.md"))
 }
 
 func TestFailedReleaseGuide(t *testing.T) {
 	s := newSandbox(t, "python3", "curl", "script", "stty")
-	s.RunOnTerminal("rollback.md", s.page("docs/guides/rollback.md"))
+	s.RunOnTerminal("rollback.md", s.page("docs/releases/failures.md"))
 }

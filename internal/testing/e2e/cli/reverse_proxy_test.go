@@ -23,7 +23,7 @@ func TestBehindNginx(t *testing.T) {
 	s := newSandbox(t, "nginx", "openssl", "curl")
 	s.startMTLSHost()
 	documented, noGRPC, noHTTP2 := s.Address(), s.Address(), s.Address()
-	s.Write("nginx.conf", fmt.Sprintf(reverseProxyConfig, documented, s.codeBlock("docs/operations/access.md", "nginx"), noGRPC, noHTTP2))
+	s.Write("nginx.conf", fmt.Sprintf(reverseProxyConfig, documented, s.codeBlock("docs/operations/security.md", "nginx"), noGRPC, noHTTP2))
 	s.sh(`umask 077; dona token create ci --role admin >token; sed -i "s/HOST/$DONA_HTTP_LISTEN/" nginx.conf
 		openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=front -addext subjectAltName=IP:127.0.0.1 -keyout front.key -out front.pem`)
 	s.start("nginx", "nginx -e stderr -p $PWD -c nginx.conf")

@@ -32,7 +32,7 @@ func TestFailedScriptShowsItsOutputOnAnHTTPSSite(t *testing.T) {
 	}
 	run("v1").WaitForOutput("gets only a redirect to HTTPS")
 	s.sh("dona rollout watch web --variant v1; dona export web >unchecked.yaml")
-	s.Write("smoke.sh", "#!/bin/sh\nseq 50000\n[ $DONA_CHECK_CANARY != v3 ] || exit 99\n"+s.codeBlock("docs/guides/canary-checks.md", "bash"))
+	s.Write("smoke.sh", "#!/bin/sh\nseq 50000\n[ $DONA_CHECK_CANARY != v3 ] || exit 99\n"+s.codeBlock("docs/releases/checks.md", "bash"))
 	s.Write("web.yaml", s.read("unchecked.yaml")+"  analysis: [{name: smoke, provider: exec, when: before-traffic}]\n")
 	s.sh("dona plugin install --exec smoke smoke.sh; dona apply -f web.yaml")
 

@@ -44,7 +44,7 @@ func TestSmokeTestStopsABadVersionBeforeAnyUserRequest(t *testing.T) {
 	}()
 	systest.Until(s, "user requests", func() bool { return users[1].Load() > 0 })
 
-	script := s.codeBlock("docs/guides/canary-checks.md", "bash")
+	script := s.codeBlock("docs/releases/checks.md", "bash")
 	if n := strings.Count(script, "\n"); n != 8 {
 		t.Fatalf("the script has %d lines", n)
 	}

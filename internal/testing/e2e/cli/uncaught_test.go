@@ -30,7 +30,7 @@ match (strtok($_SERVER['REQUEST_URI'], '?')) {
 `
 
 func TestNewUncaughtErrorWarns(t *testing.T) {
-	const secret, page = "planted-secret", "docs/reference/during-traffic.md"
+	const secret, page = "planted-secret", "docs/releases/how-it-decides.md"
 	s := newSandbox(t, "php", "python3")
 	notifications := s.newMailbox()
 	host := s.startMTLSHost("web")
@@ -89,7 +89,7 @@ func TestOwnCheckRunsAgainstBothVersions(t *testing.T) {
 	s := newSandbox(t, "curl", "jq")
 	s.startMTLSHost("web")
 	s.setenv("DONA_PLUGIN_DIR=cluster/plugins")
-	s.Write("api.sh", s.codeBlock("docs/reference/during-traffic.md", "bash"))
+	s.Write("api.sh", s.codeBlock("docs/releases/how-it-decides.md", "bash"))
 	s.sh("dona plugin install --exec api api.sh")
 	for i, price := range []string{"1.35", "0", "0", "2"} {
 		s.register(fmt.Sprint("v", i+1), systest.Serve(s, func(w http.ResponseWriter, _ *http.Request) {

@@ -18,13 +18,13 @@ func withFiles(page string) string {
 }
 
 func TestGuideForAnyLanguage(t *testing.T) {
-	const page = "docs/guides/mtls.md"
+	const page = "docs/services/mtls.md"
 	s := shell.New(t, "python3", "node", "curl", "redis-server")
 	s.RunBlocks(page, withFiles(s.Page(page)))
 }
 
 func TestGuideToTheSDK(t *testing.T) {
-	const page = "docs/guides/go-sdk.md"
+	const page = "docs/services/go.md"
 	s := shell.New(t, "go", "python3", "curl")
 	pages := withFiles(strings.ReplaceAll(s.Page(page), "/path/to/dodona", s.Checkout(".")))
 	// The checkout's own modules are in the cache, so the commands require no network. Like the guide's

@@ -81,7 +81,7 @@ func forEachLoop(t *testing.T, test func(s *sandbox, crawl func(site *shop, page
 				}
 			}
 			test(s, func(site *shop, pages int) {
-				s.Write(file, strings.ReplaceAll(s.CodeBlock("docs/guides/gateway.md", language), "127.0.0.1:3128", site.listen))
+				s.Write(file, strings.ReplaceAll(s.CodeBlock("docs/pools/gateway.md", language), "127.0.0.1:3128", site.listen))
 				urls, want := "", ""
 				for page := range pages {
 					urls += fmt.Sprintf(" https://example.com/%d", page)

@@ -27,7 +27,7 @@ func TestPoolGuides(t *testing.T) {
 				"\ngateway:\n", "\ngateway:\n  upstreams: {allow: [loopback]}\n",
 			)
 			s.Write("proxies.txt", s.vendorProxy()+s.vendorProxy())
-			s.Write("pool.yaml", loopback.Replace(s.CodeBlock("docs/guides/proxy-pools.md", "yaml")))
+			s.Write("pool.yaml", loopback.Replace(s.CodeBlock("docs/pools/production.md", "yaml")))
 			s.RunBlocks(name, loopback.Replace(s.Page("docs/guides/"+name+".md")))
 		})
 	}

@@ -36,7 +36,7 @@ working program, the SDK or the protocol's implementation, and a Makefile. "make
 builds the single executable file bin/NAME and runs the conformance suite.
 
 An analysis or a probe can also be written in Python or in TypeScript for Node.js.
-See docs/reference/writing-plugins.md for what each language requires.
+See docs/plugins/write.md for what each language requires.
 
 If there is a source tree (--module-dir, DONA_MODULE_DIR, or the checkout whose bin/
 contains this program), a Go module points to it with a relative "replace" directive,

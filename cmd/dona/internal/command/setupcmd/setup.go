@@ -271,7 +271,7 @@ To release from CI, run the release commands over SSH. After --advertise, CI can
   DONA_CA_FILE    a copy of ` + setup.OperatorLink + `/bundle.pem
   DONA_API_TOKEN  the output of: dona token create ci --role deployer --service %[1]s --ttl 90d
 
-The guide is in /usr/share/doc/dodona/docs/guides/website.md.`
+The guide is in /usr/share/doc/dodona/docs/deploy/server.md.`
 
 const browserText = `
 To follow each version's links in a browser before visitors do, install chromium-headless-shell, and run:

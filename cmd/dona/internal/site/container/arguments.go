@@ -77,7 +77,7 @@ func Warnings(command []string) (warnings []string) {
 	isCompose := strings.HasSuffix(words[start], "-compose") || slices.Contains(args, "compose")
 	if isCompose && slices.Contains(args, "up") {
 		warnings = append(warnings, "with compose up, each version gets empty volumes or replaces the stable version's containers; "+
-			"keep only the database in Compose, and see docs/guides/containers.md#from-compose")
+			"keep only the database in Compose, and see docs/deploy/ship.md#from-compose")
 	}
 	publishesAll := slices.Contains(args, "-P") || slices.Contains(args, "--publish-all")
 	if publishesAll || slices.ContainsFunc(flagValues(args, "-p", "--publish"), isOnAllAddresses) {
