@@ -278,6 +278,7 @@ var Policy = map[string]Rule{
 	donav1.Flags_ListFlags_FullMethodName:         admin(Viewer, Deployer),
 	donav1.Flags_ListFlagChanges_FullMethodName:   admin(Viewer, Deployer),
 	donav1.Flags_RevertFlag_FullMethodName:        admin(Deployer),
+	donav1.Flags_PasteIntoRule_FullMethodName:     admin(Deployer),
 	donav1.Flags_DeleteFlagHistory_FullMethodName: admin(),
 
 	donav1.Evaluations_EvaluateChecks_FullMethodName:    checkEvaluation(),

@@ -60,7 +60,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 		watches  = "WatchConfig WatchIngress WatchCallers GetDrainStatus WatchVariant "
 		reads    = "ListFlags ListFlagChanges Diff Export GetStatus WatchStatus WatchVariant ListServiceSummaries ListRollouts GetRollout GetRolloutRecords ListAuditEntries GetEvidence Explain ListServices ListArtifacts ListReleases GetAttestation "
 		viewer   = reads + "GetHost ListPlugins ListProxies ListWorkers ListMembers GetAvailability GetTraffic ListRegions GetAttestationIndex GetResidencyReport ListRecentFlows ListMissingCallers "
-		deployer = reads + "Apply SetFlag RevertFlag EvaluateChecks CreatePreview StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease StartDeployment DeleteService DeleteRelease DeleteArtifact "
+		deployer = reads + "Apply SetFlag RevertFlag PasteIntoRule EvaluateChecks CreatePreview StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease StartDeployment DeleteService DeleteRelease DeleteArtifact "
 		admin    = "all but the data plane's"
 		nobody   = "none"
 	)
@@ -112,7 +112,7 @@ var scopedRequests = func() map[string]string {
 		"SetFlag": `{"rule":{"service":"$","flag":"f"}}`, "DeleteArtifact": `{"artifact_id":"$:1"}`, "DeleteRelease": `{"release_id":"$/1"}`,
 		"StartDeployment": `{"release_id":"$/1","canary":{"service":"web"}}`,
 	}
-	for _, name := range strings.Fields("ListFlags ListFlagChanges RevertFlag Export GetStatus WatchStatus WatchVariant ListRollouts GetRollout GetRolloutRecords ListAuditEntries GetEvidence Explain ListArtifacts ListReleases GetAttestation EvaluateChecks CreatePreview StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease DeleteService") {
+	for _, name := range strings.Fields("ListFlags ListFlagChanges RevertFlag PasteIntoRule Export GetStatus WatchStatus WatchVariant ListRollouts GetRollout GetRolloutRecords ListAuditEntries GetEvidence Explain ListArtifacts ListReleases GetAttestation EvaluateChecks CreatePreview StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease DeleteService") {
 		m[name] = `{"service":"$"}`
 	}
 	return m

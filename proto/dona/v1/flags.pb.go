@@ -466,6 +466,7 @@ type RevertFlagRequest struct {
 	ExpectedVersion uint64                 `protobuf:"varint,5,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"` // 0 = unconditional
 	ExpectedChange  uint64                 `protobuf:"varint,6,opt,name=expected_change,json=expectedChange,proto3" json:"expected_change,omitempty"`    // the number of the latest change, which also protects a deleted flag; 0 = unconditional
 	Enable          bool                   `protobuf:"varint,7,opt,name=enable,proto3" json:"enable,omitempty"`                                          // let the revert enable a disabled flag
+	Disable         bool                   `protobuf:"varint,8,opt,name=disable,proto3" json:"disable,omitempty"`                                        // let the revert disable an enabled flag
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -549,6 +550,13 @@ func (x *RevertFlagRequest) GetEnable() bool {
 	return false
 }
 
+func (x *RevertFlagRequest) GetDisable() bool {
+	if x != nil {
+		return x.Disable
+	}
+	return false
+}
+
 type DeleteFlagHistoryRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -609,6 +617,158 @@ func (x *DeleteFlagHistoryRequest) GetReason() string {
 	return ""
 }
 
+type PasteIntoRuleRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Before        string                 `protobuf:"bytes,2,opt,name=before,proto3" json:"before,omitempty"` // the rule up to the selection; it may be incomplete
+	Selected      string                 `protobuf:"bytes,3,opt,name=selected,proto3" json:"selected,omitempty"`
+	After         string                 `protobuf:"bytes,4,opt,name=after,proto3" json:"after,omitempty"`
+	Pasted        string                 `protobuf:"bytes,5,opt,name=pasted,proto3" json:"pasted,omitempty"`
+	Cells         bool                   `protobuf:"varint,6,opt,name=cells,proto3" json:"cells,omitempty"` // pasted comes from a table, so only tabs and line breaks separate its values
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PasteIntoRuleRequest) Reset() {
+	*x = PasteIntoRuleRequest{}
+	mi := &file_dona_v1_flags_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PasteIntoRuleRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PasteIntoRuleRequest) ProtoMessage() {}
+
+func (x *PasteIntoRuleRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_flags_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PasteIntoRuleRequest.ProtoReflect.Descriptor instead.
+func (*PasteIntoRuleRequest) Descriptor() ([]byte, []int) {
+	return file_dona_v1_flags_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *PasteIntoRuleRequest) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *PasteIntoRuleRequest) GetBefore() string {
+	if x != nil {
+		return x.Before
+	}
+	return ""
+}
+
+func (x *PasteIntoRuleRequest) GetSelected() string {
+	if x != nil {
+		return x.Selected
+	}
+	return ""
+}
+
+func (x *PasteIntoRuleRequest) GetAfter() string {
+	if x != nil {
+		return x.After
+	}
+	return ""
+}
+
+func (x *PasteIntoRuleRequest) GetPasted() string {
+	if x != nil {
+		return x.Pasted
+	}
+	return ""
+}
+
+func (x *PasteIntoRuleRequest) GetCells() bool {
+	if x != nil {
+		return x.Cells
+	}
+	return false
+}
+
+type PasteIntoRuleReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Before        string                 `protobuf:"bytes,1,opt,name=before,proto3" json:"before,omitempty"` // the new rule up to the cursor
+	After         string                 `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
+	Added         uint32                 `protobuf:"varint,3,opt,name=added,proto3" json:"added,omitempty"`      // the number of new values; 0 if the text was inserted as it is
+	Warnings      []string               `protobuf:"bytes,4,rep,name=warnings,proto3" json:"warnings,omitempty"` // such as a heading that was skipped
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PasteIntoRuleReply) Reset() {
+	*x = PasteIntoRuleReply{}
+	mi := &file_dona_v1_flags_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PasteIntoRuleReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PasteIntoRuleReply) ProtoMessage() {}
+
+func (x *PasteIntoRuleReply) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_flags_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PasteIntoRuleReply.ProtoReflect.Descriptor instead.
+func (*PasteIntoRuleReply) Descriptor() ([]byte, []int) {
+	return file_dona_v1_flags_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *PasteIntoRuleReply) GetBefore() string {
+	if x != nil {
+		return x.Before
+	}
+	return ""
+}
+
+func (x *PasteIntoRuleReply) GetAfter() string {
+	if x != nil {
+		return x.After
+	}
+	return ""
+}
+
+func (x *PasteIntoRuleReply) GetAdded() uint32 {
+	if x != nil {
+		return x.Added
+	}
+	return 0
+}
+
+func (x *PasteIntoRuleReply) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 var File_dona_v1_flags_proto protoreflect.FileDescriptor
 
 const file_dona_v1_flags_proto_rawDesc = "" +
@@ -653,7 +813,7 @@ const file_dona_v1_flags_proto_rawDesc = "" +
 	"\x06action\x18\x05 \x01(\tR\x06action\x12\x16\n" +
 	"\x06before\x18\x06 \x01(\tR\x06before\x12\x14\n" +
 	"\x05after\x18\a \x01(\tR\x05after\x12\x14\n" +
-	"\x05notes\x18\b \x03(\tR\x05notes\"\xe1\x01\n" +
+	"\x05notes\x18\b \x03(\tR\x05notes\"\xfb\x01\n" +
 	"\x11RevertFlagRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04flag\x18\x02 \x01(\tR\x04flag\x12\x13\n" +
@@ -661,18 +821,32 @@ const file_dona_v1_flags_proto_rawDesc = "" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12)\n" +
 	"\x10expected_version\x18\x05 \x01(\x04R\x0fexpectedVersion\x12'\n" +
 	"\x0fexpected_change\x18\x06 \x01(\x04R\x0eexpectedChange\x12\x16\n" +
-	"\x06enable\x18\a \x01(\bR\x06enableB\x05\n" +
+	"\x06enable\x18\a \x01(\bR\x06enable\x12\x18\n" +
+	"\adisable\x18\b \x01(\bR\adisableB\x05\n" +
 	"\x03_to\"`\n" +
 	"\x18DeleteFlagHistoryRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04flag\x18\x02 \x01(\tR\x04flag\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason2\xa2\x02\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"\xa8\x01\n" +
+	"\x14PasteIntoRuleRequest\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x16\n" +
+	"\x06before\x18\x02 \x01(\tR\x06before\x12\x1a\n" +
+	"\bselected\x18\x03 \x01(\tR\bselected\x12\x14\n" +
+	"\x05after\x18\x04 \x01(\tR\x05after\x12\x16\n" +
+	"\x06pasted\x18\x05 \x01(\tR\x06pasted\x12\x14\n" +
+	"\x05cells\x18\x06 \x01(\bR\x05cells\"t\n" +
+	"\x12PasteIntoRuleReply\x12\x16\n" +
+	"\x06before\x18\x01 \x01(\tR\x06before\x12\x14\n" +
+	"\x05after\x18\x02 \x01(\tR\x05after\x12\x14\n" +
+	"\x05added\x18\x03 \x01(\rR\x05added\x12\x1a\n" +
+	"\bwarnings\x18\x04 \x03(\tR\bwarnings2\xef\x02\n" +
 	"\x05Flags\x12?\n" +
 	"\tListFlags\x12\x19.dona.v1.ListFlagsRequest\x1a\x17.dona.v1.ListFlagsReply\x12Q\n" +
 	"\x0fListFlagChanges\x12\x1f.dona.v1.ListFlagChangesRequest\x1a\x1d.dona.v1.ListFlagChangesReply\x12=\n" +
 	"\n" +
 	"RevertFlag\x12\x1a.dona.v1.RevertFlagRequest\x1a\x13.dona.v1.FlagChange\x12F\n" +
-	"\x11DeleteFlagHistory\x12!.dona.v1.DeleteFlagHistoryRequest\x1a\x0e.dona.v1.EmptyB\x8d\x01\n" +
+	"\x11DeleteFlagHistory\x12!.dona.v1.DeleteFlagHistoryRequest\x1a\x0e.dona.v1.Empty\x12K\n" +
+	"\rPasteIntoRule\x12\x1d.dona.v1.PasteIntoRuleRequest\x1a\x1b.dona.v1.PasteIntoRuleReplyB\x8d\x01\n" +
 	"\vcom.dona.v1B\n" +
 	"FlagsProtoP\x01Z5github.com/dodona-project/dodona/proto/dona/v1;donav1\xa2\x02\x03DXX\xaa\x02\aDona.V1\xca\x02\aDona\\V1\xe2\x02\x13Dona\\V1\\GPBMetadata\xea\x02\bDona::V1b\x06proto3"
 
@@ -688,7 +862,7 @@ func file_dona_v1_flags_proto_rawDescGZIP() []byte {
 	return file_dona_v1_flags_proto_rawDescData
 }
 
-var file_dona_v1_flags_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_dona_v1_flags_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_dona_v1_flags_proto_goTypes = []any{
 	(*ListFlagsRequest)(nil),         // 0: dona.v1.ListFlagsRequest
 	(*ListFlagsReply)(nil),           // 1: dona.v1.ListFlagsReply
@@ -698,26 +872,30 @@ var file_dona_v1_flags_proto_goTypes = []any{
 	(*FlagChange)(nil),               // 5: dona.v1.FlagChange
 	(*RevertFlagRequest)(nil),        // 6: dona.v1.RevertFlagRequest
 	(*DeleteFlagHistoryRequest)(nil), // 7: dona.v1.DeleteFlagHistoryRequest
-	(*FlagInfo)(nil),                 // 8: dona.v1.FlagInfo
-	(*Empty)(nil),                    // 9: dona.v1.Empty
+	(*PasteIntoRuleRequest)(nil),     // 8: dona.v1.PasteIntoRuleRequest
+	(*PasteIntoRuleReply)(nil),       // 9: dona.v1.PasteIntoRuleReply
+	(*FlagInfo)(nil),                 // 10: dona.v1.FlagInfo
+	(*Empty)(nil),                    // 11: dona.v1.Empty
 }
 var file_dona_v1_flags_proto_depIdxs = []int32{
-	2, // 0: dona.v1.ListFlagsReply.flags:type_name -> dona.v1.FlagDetail
-	8, // 1: dona.v1.FlagDetail.info:type_name -> dona.v1.FlagInfo
-	5, // 2: dona.v1.ListFlagChangesReply.changes:type_name -> dona.v1.FlagChange
-	0, // 3: dona.v1.Flags.ListFlags:input_type -> dona.v1.ListFlagsRequest
-	3, // 4: dona.v1.Flags.ListFlagChanges:input_type -> dona.v1.ListFlagChangesRequest
-	6, // 5: dona.v1.Flags.RevertFlag:input_type -> dona.v1.RevertFlagRequest
-	7, // 6: dona.v1.Flags.DeleteFlagHistory:input_type -> dona.v1.DeleteFlagHistoryRequest
-	1, // 7: dona.v1.Flags.ListFlags:output_type -> dona.v1.ListFlagsReply
-	4, // 8: dona.v1.Flags.ListFlagChanges:output_type -> dona.v1.ListFlagChangesReply
-	5, // 9: dona.v1.Flags.RevertFlag:output_type -> dona.v1.FlagChange
-	9, // 10: dona.v1.Flags.DeleteFlagHistory:output_type -> dona.v1.Empty
-	7, // [7:11] is the sub-list for method output_type
-	3, // [3:7] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	2,  // 0: dona.v1.ListFlagsReply.flags:type_name -> dona.v1.FlagDetail
+	10, // 1: dona.v1.FlagDetail.info:type_name -> dona.v1.FlagInfo
+	5,  // 2: dona.v1.ListFlagChangesReply.changes:type_name -> dona.v1.FlagChange
+	0,  // 3: dona.v1.Flags.ListFlags:input_type -> dona.v1.ListFlagsRequest
+	3,  // 4: dona.v1.Flags.ListFlagChanges:input_type -> dona.v1.ListFlagChangesRequest
+	6,  // 5: dona.v1.Flags.RevertFlag:input_type -> dona.v1.RevertFlagRequest
+	7,  // 6: dona.v1.Flags.DeleteFlagHistory:input_type -> dona.v1.DeleteFlagHistoryRequest
+	8,  // 7: dona.v1.Flags.PasteIntoRule:input_type -> dona.v1.PasteIntoRuleRequest
+	1,  // 8: dona.v1.Flags.ListFlags:output_type -> dona.v1.ListFlagsReply
+	4,  // 9: dona.v1.Flags.ListFlagChanges:output_type -> dona.v1.ListFlagChangesReply
+	5,  // 10: dona.v1.Flags.RevertFlag:output_type -> dona.v1.FlagChange
+	11, // 11: dona.v1.Flags.DeleteFlagHistory:output_type -> dona.v1.Empty
+	9,  // 12: dona.v1.Flags.PasteIntoRule:output_type -> dona.v1.PasteIntoRuleReply
+	8,  // [8:13] is the sub-list for method output_type
+	3,  // [3:8] is the sub-list for method input_type
+	3,  // [3:3] is the sub-list for extension type_name
+	3,  // [3:3] is the sub-list for extension extendee
+	0,  // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_flags_proto_init() }
@@ -733,7 +911,7 @@ func file_dona_v1_flags_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_flags_proto_rawDesc), len(file_dona_v1_flags_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -23,6 +23,7 @@ const (
 	Flags_ListFlagChanges_FullMethodName   = "/dona.v1.Flags/ListFlagChanges"
 	Flags_RevertFlag_FullMethodName        = "/dona.v1.Flags/RevertFlag"
 	Flags_DeleteFlagHistory_FullMethodName = "/dona.v1.Flags/DeleteFlagHistory"
+	Flags_PasteIntoRule_FullMethodName     = "/dona.v1.Flags/PasteIntoRule"
 )
 
 // FlagsClient is the client API for Flags service.
@@ -53,6 +54,8 @@ type FlagsClient interface {
 	ListFlagChanges(ctx context.Context, in *ListFlagChangesRequest, opts ...grpc.CallOption) (*ListFlagChangesReply, error)
 	// Restores an earlier definition of a flag or segment, as a new change. A
 	// server-only flag stays server-only, and a disabled flag stays disabled unless enable is set.
+	// An enabled flag stays enabled, unless disable is set or the revert undoes the latest change
+	// (to is absent) and that change enabled it.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: a name or the reason is invalid.
@@ -77,6 +80,18 @@ type FlagsClient interface {
 	//
 	// Audit: `flag.history.delete`.
 	DeleteFlagHistory(ctx context.Context, in *DeleteFlagHistoryRequest, opts ...grpc.CallOption) (*Empty, error)
+	// Returns the text of a rule after a paste, for an editor. A column of IDs is checked as
+	// a file of in_file is, and joins the list of values at the cursor. Other text is inserted
+	// as it is. Nothing is saved.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: the service name or a line of the column is invalid, the column is
+	//   empty or too large, or the cursor is not in a condition that accepts values.
+	//
+	// Durability: read-only.
+	//
+	// Audit: none.
+	PasteIntoRule(ctx context.Context, in *PasteIntoRuleRequest, opts ...grpc.CallOption) (*PasteIntoRuleReply, error)
 }
 
 type flagsClient struct {
@@ -127,6 +142,16 @@ func (c *flagsClient) DeleteFlagHistory(ctx context.Context, in *DeleteFlagHisto
 	return out, nil
 }
 
+func (c *flagsClient) PasteIntoRule(ctx context.Context, in *PasteIntoRuleRequest, opts ...grpc.CallOption) (*PasteIntoRuleReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PasteIntoRuleReply)
+	err := c.cc.Invoke(ctx, Flags_PasteIntoRule_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // FlagsServer is the server API for Flags service.
 // All implementations must embed UnimplementedFlagsServer
 // for forward compatibility.
@@ -155,6 +180,8 @@ type FlagsServer interface {
 	ListFlagChanges(context.Context, *ListFlagChangesRequest) (*ListFlagChangesReply, error)
 	// Restores an earlier definition of a flag or segment, as a new change. A
 	// server-only flag stays server-only, and a disabled flag stays disabled unless enable is set.
+	// An enabled flag stays enabled, unless disable is set or the revert undoes the latest change
+	// (to is absent) and that change enabled it.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: a name or the reason is invalid.
@@ -179,6 +206,18 @@ type FlagsServer interface {
 	//
 	// Audit: `flag.history.delete`.
 	DeleteFlagHistory(context.Context, *DeleteFlagHistoryRequest) (*Empty, error)
+	// Returns the text of a rule after a paste, for an editor. A column of IDs is checked as
+	// a file of in_file is, and joins the list of values at the cursor. Other text is inserted
+	// as it is. Nothing is saved.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: the service name or a line of the column is invalid, the column is
+	//   empty or too large, or the cursor is not in a condition that accepts values.
+	//
+	// Durability: read-only.
+	//
+	// Audit: none.
+	PasteIntoRule(context.Context, *PasteIntoRuleRequest) (*PasteIntoRuleReply, error)
 	mustEmbedUnimplementedFlagsServer()
 }
 
@@ -200,6 +239,9 @@ func (UnimplementedFlagsServer) RevertFlag(context.Context, *RevertFlagRequest) 
 }
 func (UnimplementedFlagsServer) DeleteFlagHistory(context.Context, *DeleteFlagHistoryRequest) (*Empty, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteFlagHistory not implemented")
+}
+func (UnimplementedFlagsServer) PasteIntoRule(context.Context, *PasteIntoRuleRequest) (*PasteIntoRuleReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method PasteIntoRule not implemented")
 }
 func (UnimplementedFlagsServer) mustEmbedUnimplementedFlagsServer() {}
 func (UnimplementedFlagsServer) testEmbeddedByValue()               {}
@@ -294,6 +336,24 @@ func _Flags_DeleteFlagHistory_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Flags_PasteIntoRule_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PasteIntoRuleRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(FlagsServer).PasteIntoRule(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Flags_PasteIntoRule_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(FlagsServer).PasteIntoRule(ctx, req.(*PasteIntoRuleRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Flags_ServiceDesc is the grpc.ServiceDesc for Flags service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -316,6 +376,10 @@ var Flags_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeleteFlagHistory",
 			Handler:    _Flags_DeleteFlagHistory_Handler,
+		},
+		{
+			MethodName: "PasteIntoRule",
+			Handler:    _Flags_PasteIntoRule_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -764,7 +764,7 @@ type ListAuditEntriesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"` // a service name, "@host", "@pool" or "@totals"
 	Kinds         []string               `protobuf:"bytes,2,rep,name=kinds,proto3" json:"kinds,omitempty"`     // prefixes, such as "rollout." or "flag.set"; empty = all
-	Query         string                 `protobuf:"bytes,3,opt,name=query,proto3" json:"query,omitempty"`     // part of the kind, the actor or a detail value; case-insensitive
+	Query         string                 `protobuf:"bytes,3,opt,name=query,proto3" json:"query,omitempty"`     // part of the text, the kind, the actor or a detail value; case-insensitive
 	Actor         string                 `protobuf:"bytes,4,opt,name=actor,proto3" json:"actor,omitempty"`     // part of the actor; case-insensitive
 	RolloutId     string                 `protobuf:"bytes,5,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"`
 	FromUnixMs    int64                  `protobuf:"varint,6,opt,name=from_unix_ms,json=fromUnixMs,proto3" json:"from_unix_ms,omitempty"` // inclusive
@@ -937,6 +937,7 @@ type AuditEntry struct {
 	Actor         string                 `protobuf:"bytes,5,opt,name=actor,proto3" json:"actor,omitempty"`
 	Detail        map[string]string      `protobuf:"bytes,6,rep,name=detail,proto3" json:"detail,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Evidence      []*EvidenceRef         `protobuf:"bytes,7,rep,name=evidence,proto3" json:"evidence,omitempty"`
+	Text          *AuditText             `protobuf:"bytes,8,opt,name=text,proto3" json:"text,omitempty"` // derived from the other fields when the entry is listed; not signed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1020,6 +1021,186 @@ func (x *AuditEntry) GetEvidence() []*EvidenceRef {
 	return nil
 }
 
+func (x *AuditEntry) GetText() *AuditText {
+	if x != nil {
+		return x.Text
+	}
+	return nil
+}
+
+// An audit entry in words. They are for people, and can change in any release.
+type AuditText struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Title         string                 `protobuf:"bytes,1,opt,name=title,proto3" json:"title,omitempty"`     // such as "Region changed"
+	Summary       string                 `protobuf:"bytes,2,opt,name=summary,proto3" json:"summary,omitempty"` // what changed, or why; may be empty
+	Facts         []*AuditFact           `protobuf:"bytes,3,rep,name=facts,proto3" json:"facts,omitempty"`     // further details, without digests
+	Columns       []string               `protobuf:"bytes,4,rep,name=columns,proto3" json:"columns,omitempty"` // the headings of rows
+	Rows          []*AuditRow            `protobuf:"bytes,5,rep,name=rows,proto3" json:"rows,omitempty"`       // for an entry with totals
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AuditText) Reset() {
+	*x = AuditText{}
+	mi := &file_dona_v1_insights_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AuditText) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AuditText) ProtoMessage() {}
+
+func (x *AuditText) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_insights_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AuditText.ProtoReflect.Descriptor instead.
+func (*AuditText) Descriptor() ([]byte, []int) {
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *AuditText) GetTitle() string {
+	if x != nil {
+		return x.Title
+	}
+	return ""
+}
+
+func (x *AuditText) GetSummary() string {
+	if x != nil {
+		return x.Summary
+	}
+	return ""
+}
+
+func (x *AuditText) GetFacts() []*AuditFact {
+	if x != nil {
+		return x.Facts
+	}
+	return nil
+}
+
+func (x *AuditText) GetColumns() []string {
+	if x != nil {
+		return x.Columns
+	}
+	return nil
+}
+
+func (x *AuditText) GetRows() []*AuditRow {
+	if x != nil {
+		return x.Rows
+	}
+	return nil
+}
+
+type AuditFact struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Value         string                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AuditFact) Reset() {
+	*x = AuditFact{}
+	mi := &file_dona_v1_insights_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AuditFact) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AuditFact) ProtoMessage() {}
+
+func (x *AuditFact) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_insights_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AuditFact.ProtoReflect.Descriptor instead.
+func (*AuditFact) Descriptor() ([]byte, []int) {
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *AuditFact) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AuditFact) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
+type AuditRow struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cells         []string               `protobuf:"bytes,1,rep,name=cells,proto3" json:"cells,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AuditRow) Reset() {
+	*x = AuditRow{}
+	mi := &file_dona_v1_insights_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AuditRow) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AuditRow) ProtoMessage() {}
+
+func (x *AuditRow) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_insights_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AuditRow.ProtoReflect.Descriptor instead.
+func (*AuditRow) Descriptor() ([]byte, []int) {
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *AuditRow) GetCells() []string {
+	if x != nil {
+		return x.Cells
+	}
+	return nil
+}
+
 type EvidenceRef struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`     // such as "checks" or "query:NAME"
@@ -1031,7 +1212,7 @@ type EvidenceRef struct {
 
 func (x *EvidenceRef) Reset() {
 	*x = EvidenceRef{}
-	mi := &file_dona_v1_insights_proto_msgTypes[13]
+	mi := &file_dona_v1_insights_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1043,7 +1224,7 @@ func (x *EvidenceRef) String() string {
 func (*EvidenceRef) ProtoMessage() {}
 
 func (x *EvidenceRef) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[13]
+	mi := &file_dona_v1_insights_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1056,7 +1237,7 @@ func (x *EvidenceRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvidenceRef.ProtoReflect.Descriptor instead.
 func (*EvidenceRef) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{13}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *EvidenceRef) GetKind() string {
@@ -1090,7 +1271,7 @@ type GetEvidenceRequest struct {
 
 func (x *GetEvidenceRequest) Reset() {
 	*x = GetEvidenceRequest{}
-	mi := &file_dona_v1_insights_proto_msgTypes[14]
+	mi := &file_dona_v1_insights_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1102,7 +1283,7 @@ func (x *GetEvidenceRequest) String() string {
 func (*GetEvidenceRequest) ProtoMessage() {}
 
 func (x *GetEvidenceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[14]
+	mi := &file_dona_v1_insights_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1115,7 +1296,7 @@ func (x *GetEvidenceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEvidenceRequest.ProtoReflect.Descriptor instead.
 func (*GetEvidenceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{14}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *GetEvidenceRequest) GetService() string {
@@ -1141,7 +1322,7 @@ type GetEvidenceReply struct {
 
 func (x *GetEvidenceReply) Reset() {
 	*x = GetEvidenceReply{}
-	mi := &file_dona_v1_insights_proto_msgTypes[15]
+	mi := &file_dona_v1_insights_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1153,7 +1334,7 @@ func (x *GetEvidenceReply) String() string {
 func (*GetEvidenceReply) ProtoMessage() {}
 
 func (x *GetEvidenceReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[15]
+	mi := &file_dona_v1_insights_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1166,7 +1347,7 @@ func (x *GetEvidenceReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEvidenceReply.ProtoReflect.Descriptor instead.
 func (*GetEvidenceReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{15}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *GetEvidenceReply) GetData() []byte {
@@ -1191,7 +1372,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_dona_v1_insights_proto_msgTypes[16]
+	mi := &file_dona_v1_insights_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1203,7 +1384,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[16]
+	mi := &file_dona_v1_insights_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1216,7 +1397,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{16}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ExplainRequest) GetService() string {
@@ -1286,7 +1467,7 @@ type ExplainReply struct {
 
 func (x *ExplainReply) Reset() {
 	*x = ExplainReply{}
-	mi := &file_dona_v1_insights_proto_msgTypes[17]
+	mi := &file_dona_v1_insights_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1298,7 +1479,7 @@ func (x *ExplainReply) String() string {
 func (*ExplainReply) ProtoMessage() {}
 
 func (x *ExplainReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[17]
+	mi := &file_dona_v1_insights_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1311,7 +1492,7 @@ func (x *ExplainReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainReply.ProtoReflect.Descriptor instead.
 func (*ExplainReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{17}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ExplainReply) GetVersion() uint64 {
@@ -1395,7 +1576,7 @@ type ExplainStage struct {
 
 func (x *ExplainStage) Reset() {
 	*x = ExplainStage{}
-	mi := &file_dona_v1_insights_proto_msgTypes[18]
+	mi := &file_dona_v1_insights_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1407,7 +1588,7 @@ func (x *ExplainStage) String() string {
 func (*ExplainStage) ProtoMessage() {}
 
 func (x *ExplainStage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[18]
+	mi := &file_dona_v1_insights_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1420,7 +1601,7 @@ func (x *ExplainStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainStage.ProtoReflect.Descriptor instead.
 func (*ExplainStage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{18}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ExplainStage) GetName() string {
@@ -1457,7 +1638,7 @@ type ExplainedFlag struct {
 
 func (x *ExplainedFlag) Reset() {
 	*x = ExplainedFlag{}
-	mi := &file_dona_v1_insights_proto_msgTypes[19]
+	mi := &file_dona_v1_insights_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1469,7 +1650,7 @@ func (x *ExplainedFlag) String() string {
 func (*ExplainedFlag) ProtoMessage() {}
 
 func (x *ExplainedFlag) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[19]
+	mi := &file_dona_v1_insights_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1482,7 +1663,7 @@ func (x *ExplainedFlag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedFlag.ProtoReflect.Descriptor instead.
 func (*ExplainedFlag) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{19}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ExplainedFlag) GetFlag() string {
@@ -1603,7 +1784,7 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"\x15ListAuditEntriesReply\x12-\n" +
 	"\aentries\x18\x01 \x03(\v2\x13.dona.v1.AuditEntryR\aentries\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12)\n" +
-	"\x10archived_entries\x18\x03 \x01(\x04R\x0farchivedEntries\"\xa1\x02\n" +
+	"\x10archived_entries\x18\x03 \x01(\x04R\x0farchivedEntries\"\xc9\x02\n" +
 	"\n" +
 	"AuditEntry\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x17\n" +
@@ -1612,10 +1793,22 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"\x04kind\x18\x04 \x01(\tR\x04kind\x12\x14\n" +
 	"\x05actor\x18\x05 \x01(\tR\x05actor\x127\n" +
 	"\x06detail\x18\x06 \x03(\v2\x1f.dona.v1.AuditEntry.DetailEntryR\x06detail\x120\n" +
-	"\bevidence\x18\a \x03(\v2\x14.dona.v1.EvidenceRefR\bevidence\x1a9\n" +
+	"\bevidence\x18\a \x03(\v2\x14.dona.v1.EvidenceRefR\bevidence\x12&\n" +
+	"\x04text\x18\b \x01(\v2\x12.dona.v1.AuditTextR\x04text\x1a9\n" +
 	"\vDetailEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"O\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa6\x01\n" +
+	"\tAuditText\x12\x14\n" +
+	"\x05title\x18\x01 \x01(\tR\x05title\x12\x18\n" +
+	"\asummary\x18\x02 \x01(\tR\asummary\x12(\n" +
+	"\x05facts\x18\x03 \x03(\v2\x12.dona.v1.AuditFactR\x05facts\x12\x18\n" +
+	"\acolumns\x18\x04 \x03(\tR\acolumns\x12%\n" +
+	"\x04rows\x18\x05 \x03(\v2\x11.dona.v1.AuditRowR\x04rows\"5\n" +
+	"\tAuditFact\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\" \n" +
+	"\bAuditRow\x12\x14\n" +
+	"\x05cells\x18\x01 \x03(\tR\x05cells\"O\n" +
 	"\vEvidenceRef\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x16\n" +
 	"\x06sha256\x18\x02 \x01(\tR\x06sha256\x12\x14\n" +
@@ -1680,7 +1873,7 @@ func file_dona_v1_insights_proto_rawDescGZIP() []byte {
 	return file_dona_v1_insights_proto_rawDescData
 }
 
-var file_dona_v1_insights_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_dona_v1_insights_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_dona_v1_insights_proto_goTypes = []any{
 	(*ListServiceSummariesRequest)(nil), // 0: dona.v1.ListServiceSummariesRequest
 	(*ListServiceSummariesReply)(nil),   // 1: dona.v1.ListServiceSummariesReply
@@ -1695,66 +1888,72 @@ var file_dona_v1_insights_proto_goTypes = []any{
 	(*ListAuditEntriesRequest)(nil),     // 10: dona.v1.ListAuditEntriesRequest
 	(*ListAuditEntriesReply)(nil),       // 11: dona.v1.ListAuditEntriesReply
 	(*AuditEntry)(nil),                  // 12: dona.v1.AuditEntry
-	(*EvidenceRef)(nil),                 // 13: dona.v1.EvidenceRef
-	(*GetEvidenceRequest)(nil),          // 14: dona.v1.GetEvidenceRequest
-	(*GetEvidenceReply)(nil),            // 15: dona.v1.GetEvidenceReply
-	(*ExplainRequest)(nil),              // 16: dona.v1.ExplainRequest
-	(*ExplainReply)(nil),                // 17: dona.v1.ExplainReply
-	(*ExplainStage)(nil),                // 18: dona.v1.ExplainStage
-	(*ExplainedFlag)(nil),               // 19: dona.v1.ExplainedFlag
-	nil,                                 // 20: dona.v1.AuditEntry.DetailEntry
-	(*VariantWeight)(nil),               // 21: dona.v1.VariantWeight
-	(*RolloutStatus)(nil),               // 22: dona.v1.RolloutStatus
-	(*VariantStats)(nil),                // 23: dona.v1.VariantStats
-	(*StartRolloutRequest)(nil),         // 24: dona.v1.StartRolloutRequest
-	(*Comparison)(nil),                  // 25: dona.v1.Comparison
-	(*ComparedTraffic)(nil),             // 26: dona.v1.ComparedTraffic
-	(*structpb.Struct)(nil),             // 27: google.protobuf.Struct
-	(*Endpoint)(nil),                    // 28: dona.v1.Endpoint
-	(Reason)(0),                         // 29: dona.v1.Reason
+	(*AuditText)(nil),                   // 13: dona.v1.AuditText
+	(*AuditFact)(nil),                   // 14: dona.v1.AuditFact
+	(*AuditRow)(nil),                    // 15: dona.v1.AuditRow
+	(*EvidenceRef)(nil),                 // 16: dona.v1.EvidenceRef
+	(*GetEvidenceRequest)(nil),          // 17: dona.v1.GetEvidenceRequest
+	(*GetEvidenceReply)(nil),            // 18: dona.v1.GetEvidenceReply
+	(*ExplainRequest)(nil),              // 19: dona.v1.ExplainRequest
+	(*ExplainReply)(nil),                // 20: dona.v1.ExplainReply
+	(*ExplainStage)(nil),                // 21: dona.v1.ExplainStage
+	(*ExplainedFlag)(nil),               // 22: dona.v1.ExplainedFlag
+	nil,                                 // 23: dona.v1.AuditEntry.DetailEntry
+	(*VariantWeight)(nil),               // 24: dona.v1.VariantWeight
+	(*RolloutStatus)(nil),               // 25: dona.v1.RolloutStatus
+	(*VariantStats)(nil),                // 26: dona.v1.VariantStats
+	(*StartRolloutRequest)(nil),         // 27: dona.v1.StartRolloutRequest
+	(*Comparison)(nil),                  // 28: dona.v1.Comparison
+	(*ComparedTraffic)(nil),             // 29: dona.v1.ComparedTraffic
+	(*structpb.Struct)(nil),             // 30: google.protobuf.Struct
+	(*Endpoint)(nil),                    // 31: dona.v1.Endpoint
+	(Reason)(0),                         // 32: dona.v1.Reason
 }
 var file_dona_v1_insights_proto_depIdxs = []int32{
 	2,  // 0: dona.v1.ListServiceSummariesReply.services:type_name -> dona.v1.ServiceSummary
-	21, // 1: dona.v1.ServiceSummary.weights:type_name -> dona.v1.VariantWeight
-	22, // 2: dona.v1.ServiceSummary.rollout:type_name -> dona.v1.RolloutStatus
-	23, // 3: dona.v1.ServiceSummary.stats:type_name -> dona.v1.VariantStats
+	24, // 1: dona.v1.ServiceSummary.weights:type_name -> dona.v1.VariantWeight
+	25, // 2: dona.v1.ServiceSummary.rollout:type_name -> dona.v1.RolloutStatus
+	26, // 3: dona.v1.ServiceSummary.stats:type_name -> dona.v1.VariantStats
 	3,  // 4: dona.v1.ServiceSummary.recent_quarantines:type_name -> dona.v1.RecentQuarantine
 	7,  // 5: dona.v1.ListRolloutsReply.rollouts:type_name -> dona.v1.RolloutDetail
-	22, // 6: dona.v1.RolloutDetail.status:type_name -> dona.v1.RolloutStatus
-	24, // 7: dona.v1.RolloutDetail.spec:type_name -> dona.v1.StartRolloutRequest
+	25, // 6: dona.v1.RolloutDetail.status:type_name -> dona.v1.RolloutStatus
+	27, // 7: dona.v1.RolloutDetail.spec:type_name -> dona.v1.StartRolloutRequest
 	9,  // 8: dona.v1.RolloutDetail.points:type_name -> dona.v1.RolloutPoint
-	25, // 9: dona.v1.RolloutDetail.comparison:type_name -> dona.v1.Comparison
+	28, // 9: dona.v1.RolloutDetail.comparison:type_name -> dona.v1.Comparison
 	8,  // 10: dona.v1.RolloutDetail.traffic_after_promotion:type_name -> dona.v1.TrafficAfterPromotion
 	9,  // 11: dona.v1.TrafficAfterPromotion.points:type_name -> dona.v1.RolloutPoint
-	26, // 12: dona.v1.TrafficAfterPromotion.all:type_name -> dona.v1.ComparedTraffic
-	26, // 13: dona.v1.TrafficAfterPromotion.routes:type_name -> dona.v1.ComparedTraffic
-	23, // 14: dona.v1.RolloutPoint.canary:type_name -> dona.v1.VariantStats
-	23, // 15: dona.v1.RolloutPoint.stable:type_name -> dona.v1.VariantStats
+	29, // 12: dona.v1.TrafficAfterPromotion.all:type_name -> dona.v1.ComparedTraffic
+	29, // 13: dona.v1.TrafficAfterPromotion.routes:type_name -> dona.v1.ComparedTraffic
+	26, // 14: dona.v1.RolloutPoint.canary:type_name -> dona.v1.VariantStats
+	26, // 15: dona.v1.RolloutPoint.stable:type_name -> dona.v1.VariantStats
 	12, // 16: dona.v1.ListAuditEntriesReply.entries:type_name -> dona.v1.AuditEntry
-	20, // 17: dona.v1.AuditEntry.detail:type_name -> dona.v1.AuditEntry.DetailEntry
-	13, // 18: dona.v1.AuditEntry.evidence:type_name -> dona.v1.EvidenceRef
-	27, // 19: dona.v1.ExplainRequest.attributes:type_name -> google.protobuf.Struct
-	18, // 20: dona.v1.ExplainReply.stages:type_name -> dona.v1.ExplainStage
-	28, // 21: dona.v1.ExplainReply.endpoint:type_name -> dona.v1.Endpoint
-	19, // 22: dona.v1.ExplainReply.flags:type_name -> dona.v1.ExplainedFlag
-	29, // 23: dona.v1.ExplainedFlag.reason:type_name -> dona.v1.Reason
-	0,  // 24: dona.v1.Insights.ListServiceSummaries:input_type -> dona.v1.ListServiceSummariesRequest
-	4,  // 25: dona.v1.Insights.ListRollouts:input_type -> dona.v1.ListRolloutsRequest
-	6,  // 26: dona.v1.Insights.GetRollout:input_type -> dona.v1.GetRolloutRequest
-	10, // 27: dona.v1.Insights.ListAuditEntries:input_type -> dona.v1.ListAuditEntriesRequest
-	14, // 28: dona.v1.Insights.GetEvidence:input_type -> dona.v1.GetEvidenceRequest
-	16, // 29: dona.v1.Insights.Explain:input_type -> dona.v1.ExplainRequest
-	1,  // 30: dona.v1.Insights.ListServiceSummaries:output_type -> dona.v1.ListServiceSummariesReply
-	5,  // 31: dona.v1.Insights.ListRollouts:output_type -> dona.v1.ListRolloutsReply
-	7,  // 32: dona.v1.Insights.GetRollout:output_type -> dona.v1.RolloutDetail
-	11, // 33: dona.v1.Insights.ListAuditEntries:output_type -> dona.v1.ListAuditEntriesReply
-	15, // 34: dona.v1.Insights.GetEvidence:output_type -> dona.v1.GetEvidenceReply
-	17, // 35: dona.v1.Insights.Explain:output_type -> dona.v1.ExplainReply
-	30, // [30:36] is the sub-list for method output_type
-	24, // [24:30] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	23, // 17: dona.v1.AuditEntry.detail:type_name -> dona.v1.AuditEntry.DetailEntry
+	16, // 18: dona.v1.AuditEntry.evidence:type_name -> dona.v1.EvidenceRef
+	13, // 19: dona.v1.AuditEntry.text:type_name -> dona.v1.AuditText
+	14, // 20: dona.v1.AuditText.facts:type_name -> dona.v1.AuditFact
+	15, // 21: dona.v1.AuditText.rows:type_name -> dona.v1.AuditRow
+	30, // 22: dona.v1.ExplainRequest.attributes:type_name -> google.protobuf.Struct
+	21, // 23: dona.v1.ExplainReply.stages:type_name -> dona.v1.ExplainStage
+	31, // 24: dona.v1.ExplainReply.endpoint:type_name -> dona.v1.Endpoint
+	22, // 25: dona.v1.ExplainReply.flags:type_name -> dona.v1.ExplainedFlag
+	32, // 26: dona.v1.ExplainedFlag.reason:type_name -> dona.v1.Reason
+	0,  // 27: dona.v1.Insights.ListServiceSummaries:input_type -> dona.v1.ListServiceSummariesRequest
+	4,  // 28: dona.v1.Insights.ListRollouts:input_type -> dona.v1.ListRolloutsRequest
+	6,  // 29: dona.v1.Insights.GetRollout:input_type -> dona.v1.GetRolloutRequest
+	10, // 30: dona.v1.Insights.ListAuditEntries:input_type -> dona.v1.ListAuditEntriesRequest
+	17, // 31: dona.v1.Insights.GetEvidence:input_type -> dona.v1.GetEvidenceRequest
+	19, // 32: dona.v1.Insights.Explain:input_type -> dona.v1.ExplainRequest
+	1,  // 33: dona.v1.Insights.ListServiceSummaries:output_type -> dona.v1.ListServiceSummariesReply
+	5,  // 34: dona.v1.Insights.ListRollouts:output_type -> dona.v1.ListRolloutsReply
+	7,  // 35: dona.v1.Insights.GetRollout:output_type -> dona.v1.RolloutDetail
+	11, // 36: dona.v1.Insights.ListAuditEntries:output_type -> dona.v1.ListAuditEntriesReply
+	18, // 37: dona.v1.Insights.GetEvidence:output_type -> dona.v1.GetEvidenceReply
+	20, // 38: dona.v1.Insights.Explain:output_type -> dona.v1.ExplainReply
+	33, // [33:39] is the sub-list for method output_type
+	27, // [27:33] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_insights_proto_init() }
@@ -1769,7 +1968,7 @@ func file_dona_v1_insights_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_insights_proto_rawDesc), len(file_dona_v1_insights_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   21,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
