@@ -678,6 +678,95 @@ func (HealthObservation_Result) EnumDescriptor() ([]byte, []int) {
 	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{32, 0}
 }
 
+// Whether gateways use a proxy, or else why not. Those from USE_AVAILABLE on have STATE_AVAILABLE.
+type ProxyStatus_Use int32
+
+const (
+	ProxyStatus_USE_UNSPECIFIED       ProxyStatus_Use = 0
+	ProxyStatus_USE_NEW               ProxyStatus_Use = 1
+	ProxyStatus_USE_SUSPECT           ProxyStatus_Use = 2 // used only if no proxy is available
+	ProxyStatus_USE_UNHEALTHY         ProxyStatus_Use = 3
+	ProxyStatus_USE_EXTRACTED         ProxyStatus_Use = 4
+	ProxyStatus_USE_EXPIRED           ProxyStatus_Use = 5 // also within the safety margin before its expiry
+	ProxyStatus_USE_DISABLED          ProxyStatus_Use = 6
+	ProxyStatus_USE_AVAILABLE         ProxyStatus_Use = 7  // for every site and routing
+	ProxyStatus_USE_BANNED            ProxyStatus_Use = 8  // still available, unless the bans cover all of its routings
+	ProxyStatus_USE_EXCLUDED          ProxyStatus_Use = 9  // by a URL check; still available, unless that covers all of its routings
+	ProxyStatus_USE_EJECTED           ProxyStatus_Use = 10 // still available if it is shared, and other gateways are running
+	ProxyStatus_USE_UNASSIGNED        ProxyStatus_Use = 11 // no gateway owns it, so it can be extracted
+	ProxyStatus_USE_DRAINING          ProxyStatus_Use = 12
+	ProxyStatus_USE_NO_GATEWAY        ProxyStatus_Use = 13 // its gateway is not running; for a shared proxy, none is
+	ProxyStatus_USE_NO_ROUTING        ProxyStatus_Use = 14 // no enabled routing has its upstream
+	ProxyStatus_USE_UPSTREAM_DISABLED ProxyStatus_Use = 15
+)
+
+// Enum value maps for ProxyStatus_Use.
+var (
+	ProxyStatus_Use_name = map[int32]string{
+		0:  "USE_UNSPECIFIED",
+		1:  "USE_NEW",
+		2:  "USE_SUSPECT",
+		3:  "USE_UNHEALTHY",
+		4:  "USE_EXTRACTED",
+		5:  "USE_EXPIRED",
+		6:  "USE_DISABLED",
+		7:  "USE_AVAILABLE",
+		8:  "USE_BANNED",
+		9:  "USE_EXCLUDED",
+		10: "USE_EJECTED",
+		11: "USE_UNASSIGNED",
+		12: "USE_DRAINING",
+		13: "USE_NO_GATEWAY",
+		14: "USE_NO_ROUTING",
+		15: "USE_UPSTREAM_DISABLED",
+	}
+	ProxyStatus_Use_value = map[string]int32{
+		"USE_UNSPECIFIED":       0,
+		"USE_NEW":               1,
+		"USE_SUSPECT":           2,
+		"USE_UNHEALTHY":         3,
+		"USE_EXTRACTED":         4,
+		"USE_EXPIRED":           5,
+		"USE_DISABLED":          6,
+		"USE_AVAILABLE":         7,
+		"USE_BANNED":            8,
+		"USE_EXCLUDED":          9,
+		"USE_EJECTED":           10,
+		"USE_UNASSIGNED":        11,
+		"USE_DRAINING":          12,
+		"USE_NO_GATEWAY":        13,
+		"USE_NO_ROUTING":        14,
+		"USE_UPSTREAM_DISABLED": 15,
+	}
+)
+
+func (x ProxyStatus_Use) Enum() *ProxyStatus_Use {
+	p := new(ProxyStatus_Use)
+	*p = x
+	return p
+}
+
+func (x ProxyStatus_Use) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ProxyStatus_Use) Descriptor() protoreflect.EnumDescriptor {
+	return file_controlplane_v1_controlplane_proto_enumTypes[12].Descriptor()
+}
+
+func (ProxyStatus_Use) Type() protoreflect.EnumType {
+	return &file_controlplane_v1_controlplane_proto_enumTypes[12]
+}
+
+func (x ProxyStatus_Use) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ProxyStatus_Use.Descriptor instead.
+func (ProxyStatus_Use) EnumDescriptor() ([]byte, []int) {
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{46, 0}
+}
+
 type ProxyStatus_State int32
 
 const (
@@ -726,11 +815,11 @@ func (x ProxyStatus_State) String() string {
 }
 
 func (ProxyStatus_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[12].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[13].Descriptor()
 }
 
 func (ProxyStatus_State) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[12]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[13]
 }
 
 func (x ProxyStatus_State) Number() protoreflect.EnumNumber {
@@ -739,7 +828,7 @@ func (x ProxyStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ProxyStatus_State.Descriptor instead.
 func (ProxyStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{46, 0}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{46, 1}
 }
 
 type Avoidance_Kind int32
@@ -778,11 +867,11 @@ func (x Avoidance_Kind) String() string {
 }
 
 func (Avoidance_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[13].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[14].Descriptor()
 }
 
 func (Avoidance_Kind) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[13]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[14]
 }
 
 func (x Avoidance_Kind) Number() protoreflect.EnumNumber {
@@ -830,11 +919,11 @@ func (x UpdateProxyRequest_Action) String() string {
 }
 
 func (UpdateProxyRequest_Action) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[14].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[15].Descriptor()
 }
 
 func (UpdateProxyRequest_Action) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[14]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[15]
 }
 
 func (x UpdateProxyRequest_Action) Number() protoreflect.EnumNumber {
@@ -885,11 +974,11 @@ func (x DrainTicket_State) String() string {
 }
 
 func (DrainTicket_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[15].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[16].Descriptor()
 }
 
 func (DrainTicket_State) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[15]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[16]
 }
 
 func (x DrainTicket_State) Number() protoreflect.EnumNumber {
@@ -4523,6 +4612,7 @@ type ListProxiesRequest struct {
 	PageSize      uint32                 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	PageToken     string                 `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	Query         string                 `protobuf:"bytes,5,opt,name=query,proto3" json:"query,omitempty"` // part of the ID, host:port, egress IP or owner; case-insensitive
+	Use           ProxyStatus_Use        `protobuf:"varint,6,opt,name=use,proto3,enum=controlplane.v1.ProxyStatus_Use" json:"use,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4592,11 +4682,18 @@ func (x *ListProxiesRequest) GetQuery() string {
 	return ""
 }
 
+func (x *ListProxiesRequest) GetUse() ProxyStatus_Use {
+	if x != nil {
+		return x.Use
+	}
+	return ProxyStatus_USE_UNSPECIFIED
+}
+
 type ListProxiesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Proxies       []*ProxyStatus         `protobuf:"bytes,1,rep,name=proxies,proto3" json:"proxies,omitempty"`
 	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	Total         uint32                 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"` // matches on all pages; set only with state or query
+	Total         uint32                 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"` // matches on all pages; set only with state, query or use
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4662,9 +4759,11 @@ type ProxyStatus struct {
 	EgressIp      string                 `protobuf:"bytes,6,opt,name=egress_ip,json=egressIp,proto3" json:"egress_ip,omitempty"`
 	LastCheckedAt *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=last_checked_at,json=lastCheckedAt,proto3" json:"last_checked_at,omitempty"`
 	LastError     string                 `protobuf:"bytes,8,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
-	AuthFailed    bool                   `protobuf:"varint,9,opt,name=auth_failed,json=authFailed,proto3" json:"auth_failed,omitempty"`  // the latest check found that the proxy requires credentials or rejects them
-	SourceLine    uint32                 `protobuf:"varint,10,opt,name=source_line,json=sourceLine,proto3" json:"source_line,omitempty"` // its line or JSON item in the source's list when last listed, from 1; 0 = imported or unknown
-	Avoided       []*Avoidance           `protobuf:"bytes,11,rep,name=avoided,proto3" json:"avoided,omitempty"`                          // bans, URL-check exclusions and an ejection; set by ListProxies
+	AuthFailed    bool                   `protobuf:"varint,9,opt,name=auth_failed,json=authFailed,proto3" json:"auth_failed,omitempty"`       // the latest check found that the proxy requires credentials or rejects them
+	SourceLine    uint32                 `protobuf:"varint,10,opt,name=source_line,json=sourceLine,proto3" json:"source_line,omitempty"`      // its line or JSON item in the source's list when last listed, from 1; 0 = imported or unknown
+	Avoided       []*Avoidance           `protobuf:"bytes,11,rep,name=avoided,proto3" json:"avoided,omitempty"`                               // bans, URL-check exclusions and an ejection; set by ListProxies
+	Use           ProxyStatus_Use        `protobuf:"varint,12,opt,name=use,proto3,enum=controlplane.v1.ProxyStatus_Use" json:"use,omitempty"` // set by ListProxies
+	Available     bool                   `protobuf:"varint,13,opt,name=available,proto3" json:"available,omitempty"`                          // a running gateway would send some requests through it; set by ListProxies
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4774,6 +4873,20 @@ func (x *ProxyStatus) GetAvoided() []*Avoidance {
 		return x.Avoided
 	}
 	return nil
+}
+
+func (x *ProxyStatus) GetUse() ProxyStatus_Use {
+	if x != nil {
+		return x.Use
+	}
+	return ProxyStatus_USE_UNSPECIFIED
+}
+
+func (x *ProxyStatus) GetAvailable() bool {
+	if x != nil {
+		return x.Available
+	}
+	return false
 }
 
 // Why, where and until when gateways avoid a proxy.
@@ -5505,6 +5618,7 @@ func (*GetAvailabilityRequest) Descriptor() ([]byte, []int) {
 type GetAvailabilityResponse struct {
 	state         protoimpl.MessageState  `protogen:"open.v1"`
 	Upstreams     []*UpstreamAvailability `protobuf:"bytes,1,rep,name=upstreams,proto3" json:"upstreams,omitempty"`
+	Counts        *ProxyCounts            `protobuf:"bytes,2,opt,name=counts,proto3" json:"counts,omitempty"` // of all upstreams
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5546,6 +5660,90 @@ func (x *GetAvailabilityResponse) GetUpstreams() []*UpstreamAvailability {
 	return nil
 }
 
+func (x *GetAvailabilityResponse) GetCounts() *ProxyCounts {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
+// Counts proxies by what requests through the gateways would get.
+type ProxyCounts struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Total           uint32                 `protobuf:"varint,1,opt,name=total,proto3" json:"total,omitempty"`                                                                                        // without extracted, expired and disabled proxies
+	Available       uint32                 `protobuf:"varint,2,opt,name=available,proto3" json:"available,omitempty"`                                                                                // as ProxyStatus.available
+	AvailableBanned uint32                 `protobuf:"varint,3,opt,name=available_banned,json=availableBanned,proto3" json:"available_banned,omitempty"`                                             // available proxies that have USE_BANNED
+	Failing         uint32                 `protobuf:"varint,4,opt,name=failing,proto3" json:"failing,omitempty"`                                                                                    // suspect or unhealthy
+	ByUse           map[string]uint32      `protobuf:"bytes,5,rep,name=by_use,json=byUse,proto3" json:"by_use,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // all proxies, by ProxyStatus.Use without its prefix
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *ProxyCounts) Reset() {
+	*x = ProxyCounts{}
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[59]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProxyCounts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProxyCounts) ProtoMessage() {}
+
+func (x *ProxyCounts) ProtoReflect() protoreflect.Message {
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[59]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProxyCounts.ProtoReflect.Descriptor instead.
+func (*ProxyCounts) Descriptor() ([]byte, []int) {
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{59}
+}
+
+func (x *ProxyCounts) GetTotal() uint32 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+func (x *ProxyCounts) GetAvailable() uint32 {
+	if x != nil {
+		return x.Available
+	}
+	return 0
+}
+
+func (x *ProxyCounts) GetAvailableBanned() uint32 {
+	if x != nil {
+		return x.AvailableBanned
+	}
+	return 0
+}
+
+func (x *ProxyCounts) GetFailing() uint32 {
+	if x != nil {
+		return x.Failing
+	}
+	return 0
+}
+
+func (x *ProxyCounts) GetByUse() map[string]uint32 {
+	if x != nil {
+		return x.ByUse
+	}
+	return nil
+}
+
 type UpstreamAvailability struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Upstream         string                 `protobuf:"bytes,1,opt,name=upstream,proto3" json:"upstream,omitempty"`
@@ -5562,13 +5760,14 @@ type UpstreamAvailability struct {
 	Banned        uint32            `protobuf:"varint,10,opt,name=banned,proto3" json:"banned,omitempty"`                                                                                                             // AVAILABLE proxies with at least one ban in effect
 	BannedBySite  map[string]uint32 `protobuf:"bytes,11,rep,name=banned_by_site,json=bannedBySite,proto3" json:"banned_by_site,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // the same, for the 10 sites that ban most
 	DeniedBySite  map[string]uint32 `protobuf:"bytes,12,rep,name=denied_by_site,json=deniedBySite,proto3" json:"denied_by_site,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // AVAILABLE proxies by each host name in their denied_sites
+	Counts        *ProxyCounts      `protobuf:"bytes,13,opt,name=counts,proto3" json:"counts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpstreamAvailability) Reset() {
 	*x = UpstreamAvailability{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[59]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5580,7 +5779,7 @@ func (x *UpstreamAvailability) String() string {
 func (*UpstreamAvailability) ProtoMessage() {}
 
 func (x *UpstreamAvailability) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[59]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5593,7 +5792,7 @@ func (x *UpstreamAvailability) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpstreamAvailability.ProtoReflect.Descriptor instead.
 func (*UpstreamAvailability) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{59}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *UpstreamAvailability) GetUpstream() string {
@@ -5680,6 +5879,13 @@ func (x *UpstreamAvailability) GetDeniedBySite() map[string]uint32 {
 	return nil
 }
 
+func (x *UpstreamAvailability) GetCounts() *ProxyCounts {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
 // An upstream's list and credentials, as read by the responding host.
 type SourceStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5695,7 +5901,7 @@ type SourceStatus struct {
 
 func (x *SourceStatus) Reset() {
 	*x = SourceStatus{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[60]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5707,7 +5913,7 @@ func (x *SourceStatus) String() string {
 func (*SourceStatus) ProtoMessage() {}
 
 func (x *SourceStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[60]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5720,7 +5926,7 @@ func (x *SourceStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceStatus.ProtoReflect.Descriptor instead.
 func (*SourceStatus) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{60}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *SourceStatus) GetReadAt() *timestamppb.Timestamp {
@@ -6161,18 +6367,19 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\trefreshed\x18\x02 \x01(\rR\trefreshed\x12\x1a\n" +
 	"\brejected\x18\x03 \x03(\tR\brejected\x12%\n" +
 	"\x0erejected_total\x18\x04 \x01(\rR\rrejectedTotal\x12\x16\n" +
-	"\x06layout\x18\x05 \x01(\tR\x06layout\"\x98\x01\n" +
+	"\x06layout\x18\x05 \x01(\tR\x06layout\"\xcc\x01\n" +
 	"\x12ListProxiesRequest\x12\x1a\n" +
 	"\bupstream\x18\x01 \x01(\tR\bupstream\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05query\x18\x05 \x01(\tR\x05query\"\x8b\x01\n" +
+	"\x05query\x18\x05 \x01(\tR\x05query\x122\n" +
+	"\x03use\x18\x06 \x01(\x0e2 .controlplane.v1.ProxyStatus.UseR\x03use\"\x8b\x01\n" +
 	"\x13ListProxiesResponse\x126\n" +
 	"\aproxies\x18\x01 \x03(\v2\x1c.controlplane.v1.ProxyStatusR\aproxies\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05total\x18\x03 \x01(\rR\x05total\"\xf2\x04\n" +
+	"\x05total\x18\x03 \x01(\rR\x05total\"\xf7\a\n" +
 	"\vProxyStatus\x12,\n" +
 	"\x05proxy\x18\x01 \x01(\v2\x16.controlplane.v1.ProxyR\x05proxy\x128\n" +
 	"\x05state\x18\x02 \x01(\x0e2\".controlplane.v1.ProxyStatus.StateR\x05state\x12&\n" +
@@ -6188,7 +6395,28 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\vsource_line\x18\n" +
 	" \x01(\rR\n" +
 	"sourceLine\x124\n" +
-	"\aavoided\x18\v \x03(\v2\x1a.controlplane.v1.AvoidanceR\aavoided\"\xa6\x01\n" +
+	"\aavoided\x18\v \x03(\v2\x1a.controlplane.v1.AvoidanceR\aavoided\x122\n" +
+	"\x03use\x18\f \x01(\x0e2 .controlplane.v1.ProxyStatus.UseR\x03use\x12\x1c\n" +
+	"\tavailable\x18\r \x01(\bR\tavailable\"\xb0\x02\n" +
+	"\x03Use\x12\x13\n" +
+	"\x0fUSE_UNSPECIFIED\x10\x00\x12\v\n" +
+	"\aUSE_NEW\x10\x01\x12\x0f\n" +
+	"\vUSE_SUSPECT\x10\x02\x12\x11\n" +
+	"\rUSE_UNHEALTHY\x10\x03\x12\x11\n" +
+	"\rUSE_EXTRACTED\x10\x04\x12\x0f\n" +
+	"\vUSE_EXPIRED\x10\x05\x12\x10\n" +
+	"\fUSE_DISABLED\x10\x06\x12\x11\n" +
+	"\rUSE_AVAILABLE\x10\a\x12\x0e\n" +
+	"\n" +
+	"USE_BANNED\x10\b\x12\x10\n" +
+	"\fUSE_EXCLUDED\x10\t\x12\x0f\n" +
+	"\vUSE_EJECTED\x10\n" +
+	"\x12\x12\n" +
+	"\x0eUSE_UNASSIGNED\x10\v\x12\x10\n" +
+	"\fUSE_DRAINING\x10\f\x12\x12\n" +
+	"\x0eUSE_NO_GATEWAY\x10\r\x12\x12\n" +
+	"\x0eUSE_NO_ROUTING\x10\x0e\x12\x19\n" +
+	"\x15USE_UPSTREAM_DISABLED\x10\x0f\"\xa6\x01\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tSTATE_NEW\x10\x01\x12\x13\n" +
@@ -6272,9 +6500,20 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\n" +
 	"credential\x18\x02 \x01(\v2\x1b.controlplane.v1.CredentialR\n" +
 	"credential\"\x18\n" +
-	"\x16GetAvailabilityRequest\"^\n" +
+	"\x16GetAvailabilityRequest\"\x94\x01\n" +
 	"\x17GetAvailabilityResponse\x12C\n" +
-	"\tupstreams\x18\x01 \x03(\v2%.controlplane.v1.UpstreamAvailabilityR\tupstreams\"\xe7\x06\n" +
+	"\tupstreams\x18\x01 \x03(\v2%.controlplane.v1.UpstreamAvailabilityR\tupstreams\x124\n" +
+	"\x06counts\x18\x02 \x01(\v2\x1c.controlplane.v1.ProxyCountsR\x06counts\"\x80\x02\n" +
+	"\vProxyCounts\x12\x14\n" +
+	"\x05total\x18\x01 \x01(\rR\x05total\x12\x1c\n" +
+	"\tavailable\x18\x02 \x01(\rR\tavailable\x12)\n" +
+	"\x10available_banned\x18\x03 \x01(\rR\x0favailableBanned\x12\x18\n" +
+	"\afailing\x18\x04 \x01(\rR\afailing\x12>\n" +
+	"\x06by_use\x18\x05 \x03(\v2'.controlplane.v1.ProxyCounts.ByUseEntryR\x05byUse\x1a8\n" +
+	"\n" +
+	"ByUseEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\x9d\a\n" +
 	"\x14UpstreamAvailability\x12\x1a\n" +
 	"\bupstream\x18\x01 \x01(\tR\bupstream\x12M\n" +
 	"\bby_state\x18\x02 \x03(\v22.controlplane.v1.UpstreamAvailability.ByStateEntryR\abyState\x12+\n" +
@@ -6288,7 +6527,8 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x06banned\x18\n" +
 	" \x01(\rR\x06banned\x12]\n" +
 	"\x0ebanned_by_site\x18\v \x03(\v27.controlplane.v1.UpstreamAvailability.BannedBySiteEntryR\fbannedBySite\x12]\n" +
-	"\x0edenied_by_site\x18\f \x03(\v27.controlplane.v1.UpstreamAvailability.DeniedBySiteEntryR\fdeniedBySite\x1a:\n" +
+	"\x0edenied_by_site\x18\f \x03(\v27.controlplane.v1.UpstreamAvailability.DeniedBySiteEntryR\fdeniedBySite\x124\n" +
+	"\x06counts\x18\r \x01(\v2\x1c.controlplane.v1.ProxyCountsR\x06counts\x1a:\n" +
 	"\fByStateEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1a;\n" +
@@ -6386,8 +6626,8 @@ func file_controlplane_v1_controlplane_proto_rawDescGZIP() []byte {
 	return file_controlplane_v1_controlplane_proto_rawDescData
 }
 
-var file_controlplane_v1_controlplane_proto_enumTypes = make([]protoimpl.EnumInfo, 16)
-var file_controlplane_v1_controlplane_proto_msgTypes = make([]protoimpl.MessageInfo, 68)
+var file_controlplane_v1_controlplane_proto_enumTypes = make([]protoimpl.EnumInfo, 17)
+var file_controlplane_v1_controlplane_proto_msgTypes = make([]protoimpl.MessageInfo, 70)
 var file_controlplane_v1_controlplane_proto_goTypes = []any{
 	(OnUnavailable)(0),                  // 0: controlplane.v1.OnUnavailable
 	(Resolve)(0),                        // 1: controlplane.v1.Resolve
@@ -6401,220 +6641,228 @@ var file_controlplane_v1_controlplane_proto_goTypes = []any{
 	(Outcome_Verdict)(0),                // 9: controlplane.v1.Outcome.Verdict
 	(Outcome_Stage)(0),                  // 10: controlplane.v1.Outcome.Stage
 	(HealthObservation_Result)(0),       // 11: controlplane.v1.HealthObservation.Result
-	(ProxyStatus_State)(0),              // 12: controlplane.v1.ProxyStatus.State
-	(Avoidance_Kind)(0),                 // 13: controlplane.v1.Avoidance.Kind
-	(UpdateProxyRequest_Action)(0),      // 14: controlplane.v1.UpdateProxyRequest.Action
-	(DrainTicket_State)(0),              // 15: controlplane.v1.DrainTicket.State
-	(*RegisterWorkerRequest)(nil),       // 16: controlplane.v1.RegisterWorkerRequest
-	(*RegisterWorkerResponse)(nil),      // 17: controlplane.v1.RegisterWorkerResponse
-	(*WatchSnapshotsRequest)(nil),       // 18: controlplane.v1.WatchSnapshotsRequest
-	(*SnapshotUpdate)(nil),              // 19: controlplane.v1.SnapshotUpdate
-	(*WorkerSnapshot)(nil),              // 20: controlplane.v1.WorkerSnapshot
-	(*OutageGrace)(nil),                 // 21: controlplane.v1.OutageGrace
-	(*SnapshotDelta)(nil),               // 22: controlplane.v1.SnapshotDelta
-	(*Routing)(nil),                     // 23: controlplane.v1.Routing
-	(*SiteRate)(nil),                    // 24: controlplane.v1.SiteRate
-	(*RoutingMatch)(nil),                // 25: controlplane.v1.RoutingMatch
-	(*UpstreamRef)(nil),                 // 26: controlplane.v1.UpstreamRef
-	(*TargetPolicy)(nil),                // 27: controlplane.v1.TargetPolicy
-	(*Stickiness)(nil),                  // 28: controlplane.v1.Stickiness
-	(*Proxy)(nil),                       // 29: controlplane.v1.Proxy
-	(*CredentialRef)(nil),               // 30: controlplane.v1.CredentialRef
-	(*Credential)(nil),                  // 31: controlplane.v1.Credential
-	(*AcknowledgeSnapshotRequest)(nil),  // 32: controlplane.v1.AcknowledgeSnapshotRequest
-	(*AcknowledgeSnapshotResponse)(nil), // 33: controlplane.v1.AcknowledgeSnapshotResponse
-	(*ReportRuntimeRequest)(nil),        // 34: controlplane.v1.ReportRuntimeRequest
-	(*RuntimeCounter)(nil),              // 35: controlplane.v1.RuntimeCounter
-	(*ReportRuntimeResponse)(nil),       // 36: controlplane.v1.ReportRuntimeResponse
-	(*OutcomeBatch)(nil),                // 37: controlplane.v1.OutcomeBatch
-	(*Outcome)(nil),                     // 38: controlplane.v1.Outcome
-	(*ReportOutcomesResponse)(nil),      // 39: controlplane.v1.ReportOutcomesResponse
-	(*AcknowledgeDrainRequest)(nil),     // 40: controlplane.v1.AcknowledgeDrainRequest
-	(*AcknowledgeDrainResponse)(nil),    // 41: controlplane.v1.AcknowledgeDrainResponse
-	(*RegisterCheckerRequest)(nil),      // 42: controlplane.v1.RegisterCheckerRequest
-	(*ProbePlugin)(nil),                 // 43: controlplane.v1.ProbePlugin
-	(*RegisterCheckerResponse)(nil),     // 44: controlplane.v1.RegisterCheckerResponse
-	(*StreamCheckTasksRequest)(nil),     // 45: controlplane.v1.StreamCheckTasksRequest
-	(*CheckTask)(nil),                   // 46: controlplane.v1.CheckTask
-	(*ReportObservationsRequest)(nil),   // 47: controlplane.v1.ReportObservationsRequest
-	(*HealthObservation)(nil),           // 48: controlplane.v1.HealthObservation
-	(*ReportObservationsResponse)(nil),  // 49: controlplane.v1.ReportObservationsResponse
-	(*ObservationReceipt)(nil),          // 50: controlplane.v1.ObservationReceipt
-	(*PublishConfigRequest)(nil),        // 51: controlplane.v1.PublishConfigRequest
-	(*PublishConfigResponse)(nil),       // 52: controlplane.v1.PublishConfigResponse
-	(*GetConfigRequest)(nil),            // 53: controlplane.v1.GetConfigRequest
-	(*GetConfigResponse)(nil),           // 54: controlplane.v1.GetConfigResponse
-	(*PoolRevision)(nil),                // 55: controlplane.v1.PoolRevision
-	(*SetUpstreamEnabledRequest)(nil),   // 56: controlplane.v1.SetUpstreamEnabledRequest
-	(*SetRoutingRequest)(nil),           // 57: controlplane.v1.SetRoutingRequest
-	(*ImportProxiesRequest)(nil),        // 58: controlplane.v1.ImportProxiesRequest
-	(*ImportProxiesResponse)(nil),       // 59: controlplane.v1.ImportProxiesResponse
-	(*ListProxiesRequest)(nil),          // 60: controlplane.v1.ListProxiesRequest
-	(*ListProxiesResponse)(nil),         // 61: controlplane.v1.ListProxiesResponse
-	(*ProxyStatus)(nil),                 // 62: controlplane.v1.ProxyStatus
-	(*Avoidance)(nil),                   // 63: controlplane.v1.Avoidance
-	(*UpdateProxyRequest)(nil),          // 64: controlplane.v1.UpdateProxyRequest
-	(*ListWorkersRequest)(nil),          // 65: controlplane.v1.ListWorkersRequest
-	(*ListWorkersResponse)(nil),         // 66: controlplane.v1.ListWorkersResponse
-	(*WorkerStatus)(nil),                // 67: controlplane.v1.WorkerStatus
-	(*BeginDrainRequest)(nil),           // 68: controlplane.v1.BeginDrainRequest
-	(*DrainTicket)(nil),                 // 69: controlplane.v1.DrainTicket
-	(*ExtractRequest)(nil),              // 70: controlplane.v1.ExtractRequest
-	(*ExtractResponse)(nil),             // 71: controlplane.v1.ExtractResponse
-	(*ExtractedProxy)(nil),              // 72: controlplane.v1.ExtractedProxy
-	(*GetAvailabilityRequest)(nil),      // 73: controlplane.v1.GetAvailabilityRequest
-	(*GetAvailabilityResponse)(nil),     // 74: controlplane.v1.GetAvailabilityResponse
-	(*UpstreamAvailability)(nil),        // 75: controlplane.v1.UpstreamAvailability
-	(*SourceStatus)(nil),                // 76: controlplane.v1.SourceStatus
-	nil,                                 // 77: controlplane.v1.Proxy.LabelsEntry
-	nil,                                 // 78: controlplane.v1.CheckTask.LabelsEntry
-	nil,                                 // 79: controlplane.v1.ExtractRequest.LabelsEntry
-	nil,                                 // 80: controlplane.v1.UpstreamAvailability.ByStateEntry
-	nil,                                 // 81: controlplane.v1.UpstreamAvailability.ExcludedEntry
-	nil,                                 // 82: controlplane.v1.UpstreamAvailability.BannedBySiteEntry
-	nil,                                 // 83: controlplane.v1.UpstreamAvailability.DeniedBySiteEntry
-	(*durationpb.Duration)(nil),         // 84: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),       // 85: google.protobuf.Timestamp
-	(*v1.Plan)(nil),                     // 86: dona.v1.Plan
-	(*structpb.Struct)(nil),             // 87: google.protobuf.Struct
+	(ProxyStatus_Use)(0),                // 12: controlplane.v1.ProxyStatus.Use
+	(ProxyStatus_State)(0),              // 13: controlplane.v1.ProxyStatus.State
+	(Avoidance_Kind)(0),                 // 14: controlplane.v1.Avoidance.Kind
+	(UpdateProxyRequest_Action)(0),      // 15: controlplane.v1.UpdateProxyRequest.Action
+	(DrainTicket_State)(0),              // 16: controlplane.v1.DrainTicket.State
+	(*RegisterWorkerRequest)(nil),       // 17: controlplane.v1.RegisterWorkerRequest
+	(*RegisterWorkerResponse)(nil),      // 18: controlplane.v1.RegisterWorkerResponse
+	(*WatchSnapshotsRequest)(nil),       // 19: controlplane.v1.WatchSnapshotsRequest
+	(*SnapshotUpdate)(nil),              // 20: controlplane.v1.SnapshotUpdate
+	(*WorkerSnapshot)(nil),              // 21: controlplane.v1.WorkerSnapshot
+	(*OutageGrace)(nil),                 // 22: controlplane.v1.OutageGrace
+	(*SnapshotDelta)(nil),               // 23: controlplane.v1.SnapshotDelta
+	(*Routing)(nil),                     // 24: controlplane.v1.Routing
+	(*SiteRate)(nil),                    // 25: controlplane.v1.SiteRate
+	(*RoutingMatch)(nil),                // 26: controlplane.v1.RoutingMatch
+	(*UpstreamRef)(nil),                 // 27: controlplane.v1.UpstreamRef
+	(*TargetPolicy)(nil),                // 28: controlplane.v1.TargetPolicy
+	(*Stickiness)(nil),                  // 29: controlplane.v1.Stickiness
+	(*Proxy)(nil),                       // 30: controlplane.v1.Proxy
+	(*CredentialRef)(nil),               // 31: controlplane.v1.CredentialRef
+	(*Credential)(nil),                  // 32: controlplane.v1.Credential
+	(*AcknowledgeSnapshotRequest)(nil),  // 33: controlplane.v1.AcknowledgeSnapshotRequest
+	(*AcknowledgeSnapshotResponse)(nil), // 34: controlplane.v1.AcknowledgeSnapshotResponse
+	(*ReportRuntimeRequest)(nil),        // 35: controlplane.v1.ReportRuntimeRequest
+	(*RuntimeCounter)(nil),              // 36: controlplane.v1.RuntimeCounter
+	(*ReportRuntimeResponse)(nil),       // 37: controlplane.v1.ReportRuntimeResponse
+	(*OutcomeBatch)(nil),                // 38: controlplane.v1.OutcomeBatch
+	(*Outcome)(nil),                     // 39: controlplane.v1.Outcome
+	(*ReportOutcomesResponse)(nil),      // 40: controlplane.v1.ReportOutcomesResponse
+	(*AcknowledgeDrainRequest)(nil),     // 41: controlplane.v1.AcknowledgeDrainRequest
+	(*AcknowledgeDrainResponse)(nil),    // 42: controlplane.v1.AcknowledgeDrainResponse
+	(*RegisterCheckerRequest)(nil),      // 43: controlplane.v1.RegisterCheckerRequest
+	(*ProbePlugin)(nil),                 // 44: controlplane.v1.ProbePlugin
+	(*RegisterCheckerResponse)(nil),     // 45: controlplane.v1.RegisterCheckerResponse
+	(*StreamCheckTasksRequest)(nil),     // 46: controlplane.v1.StreamCheckTasksRequest
+	(*CheckTask)(nil),                   // 47: controlplane.v1.CheckTask
+	(*ReportObservationsRequest)(nil),   // 48: controlplane.v1.ReportObservationsRequest
+	(*HealthObservation)(nil),           // 49: controlplane.v1.HealthObservation
+	(*ReportObservationsResponse)(nil),  // 50: controlplane.v1.ReportObservationsResponse
+	(*ObservationReceipt)(nil),          // 51: controlplane.v1.ObservationReceipt
+	(*PublishConfigRequest)(nil),        // 52: controlplane.v1.PublishConfigRequest
+	(*PublishConfigResponse)(nil),       // 53: controlplane.v1.PublishConfigResponse
+	(*GetConfigRequest)(nil),            // 54: controlplane.v1.GetConfigRequest
+	(*GetConfigResponse)(nil),           // 55: controlplane.v1.GetConfigResponse
+	(*PoolRevision)(nil),                // 56: controlplane.v1.PoolRevision
+	(*SetUpstreamEnabledRequest)(nil),   // 57: controlplane.v1.SetUpstreamEnabledRequest
+	(*SetRoutingRequest)(nil),           // 58: controlplane.v1.SetRoutingRequest
+	(*ImportProxiesRequest)(nil),        // 59: controlplane.v1.ImportProxiesRequest
+	(*ImportProxiesResponse)(nil),       // 60: controlplane.v1.ImportProxiesResponse
+	(*ListProxiesRequest)(nil),          // 61: controlplane.v1.ListProxiesRequest
+	(*ListProxiesResponse)(nil),         // 62: controlplane.v1.ListProxiesResponse
+	(*ProxyStatus)(nil),                 // 63: controlplane.v1.ProxyStatus
+	(*Avoidance)(nil),                   // 64: controlplane.v1.Avoidance
+	(*UpdateProxyRequest)(nil),          // 65: controlplane.v1.UpdateProxyRequest
+	(*ListWorkersRequest)(nil),          // 66: controlplane.v1.ListWorkersRequest
+	(*ListWorkersResponse)(nil),         // 67: controlplane.v1.ListWorkersResponse
+	(*WorkerStatus)(nil),                // 68: controlplane.v1.WorkerStatus
+	(*BeginDrainRequest)(nil),           // 69: controlplane.v1.BeginDrainRequest
+	(*DrainTicket)(nil),                 // 70: controlplane.v1.DrainTicket
+	(*ExtractRequest)(nil),              // 71: controlplane.v1.ExtractRequest
+	(*ExtractResponse)(nil),             // 72: controlplane.v1.ExtractResponse
+	(*ExtractedProxy)(nil),              // 73: controlplane.v1.ExtractedProxy
+	(*GetAvailabilityRequest)(nil),      // 74: controlplane.v1.GetAvailabilityRequest
+	(*GetAvailabilityResponse)(nil),     // 75: controlplane.v1.GetAvailabilityResponse
+	(*ProxyCounts)(nil),                 // 76: controlplane.v1.ProxyCounts
+	(*UpstreamAvailability)(nil),        // 77: controlplane.v1.UpstreamAvailability
+	(*SourceStatus)(nil),                // 78: controlplane.v1.SourceStatus
+	nil,                                 // 79: controlplane.v1.Proxy.LabelsEntry
+	nil,                                 // 80: controlplane.v1.CheckTask.LabelsEntry
+	nil,                                 // 81: controlplane.v1.ExtractRequest.LabelsEntry
+	nil,                                 // 82: controlplane.v1.ProxyCounts.ByUseEntry
+	nil,                                 // 83: controlplane.v1.UpstreamAvailability.ByStateEntry
+	nil,                                 // 84: controlplane.v1.UpstreamAvailability.ExcludedEntry
+	nil,                                 // 85: controlplane.v1.UpstreamAvailability.BannedBySiteEntry
+	nil,                                 // 86: controlplane.v1.UpstreamAvailability.DeniedBySiteEntry
+	(*durationpb.Duration)(nil),         // 87: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),       // 88: google.protobuf.Timestamp
+	(*v1.Plan)(nil),                     // 89: dona.v1.Plan
+	(*structpb.Struct)(nil),             // 90: google.protobuf.Struct
 }
 var file_controlplane_v1_controlplane_proto_depIdxs = []int32{
-	84,  // 0: controlplane.v1.RegisterWorkerResponse.max_stale_age:type_name -> google.protobuf.Duration
-	84,  // 1: controlplane.v1.RegisterWorkerResponse.session_ttl:type_name -> google.protobuf.Duration
-	84,  // 2: controlplane.v1.RegisterWorkerResponse.runtime_interval:type_name -> google.protobuf.Duration
-	84,  // 3: controlplane.v1.RegisterWorkerResponse.safety_margin:type_name -> google.protobuf.Duration
-	20,  // 4: controlplane.v1.SnapshotUpdate.full:type_name -> controlplane.v1.WorkerSnapshot
-	22,  // 5: controlplane.v1.SnapshotUpdate.delta:type_name -> controlplane.v1.SnapshotDelta
-	85,  // 6: controlplane.v1.WorkerSnapshot.generated_at:type_name -> google.protobuf.Timestamp
-	85,  // 7: controlplane.v1.WorkerSnapshot.valid_until:type_name -> google.protobuf.Timestamp
-	23,  // 8: controlplane.v1.WorkerSnapshot.routings:type_name -> controlplane.v1.Routing
-	29,  // 9: controlplane.v1.WorkerSnapshot.proxies:type_name -> controlplane.v1.Proxy
-	31,  // 10: controlplane.v1.WorkerSnapshot.credentials:type_name -> controlplane.v1.Credential
-	21,  // 11: controlplane.v1.WorkerSnapshot.outage_grace:type_name -> controlplane.v1.OutageGrace
-	84,  // 12: controlplane.v1.OutageGrace.duration:type_name -> google.protobuf.Duration
-	85,  // 13: controlplane.v1.SnapshotDelta.generated_at:type_name -> google.protobuf.Timestamp
-	85,  // 14: controlplane.v1.SnapshotDelta.valid_until:type_name -> google.protobuf.Timestamp
-	23,  // 15: controlplane.v1.SnapshotDelta.routings:type_name -> controlplane.v1.Routing
-	29,  // 16: controlplane.v1.SnapshotDelta.upsert_proxies:type_name -> controlplane.v1.Proxy
-	31,  // 17: controlplane.v1.SnapshotDelta.upsert_credentials:type_name -> controlplane.v1.Credential
-	30,  // 18: controlplane.v1.SnapshotDelta.removed_credentials:type_name -> controlplane.v1.CredentialRef
-	21,  // 19: controlplane.v1.SnapshotDelta.outage_grace:type_name -> controlplane.v1.OutageGrace
-	25,  // 20: controlplane.v1.Routing.match:type_name -> controlplane.v1.RoutingMatch
-	26,  // 21: controlplane.v1.Routing.upstreams:type_name -> controlplane.v1.UpstreamRef
-	86,  // 22: controlplane.v1.Routing.plan:type_name -> dona.v1.Plan
+	87,  // 0: controlplane.v1.RegisterWorkerResponse.max_stale_age:type_name -> google.protobuf.Duration
+	87,  // 1: controlplane.v1.RegisterWorkerResponse.session_ttl:type_name -> google.protobuf.Duration
+	87,  // 2: controlplane.v1.RegisterWorkerResponse.runtime_interval:type_name -> google.protobuf.Duration
+	87,  // 3: controlplane.v1.RegisterWorkerResponse.safety_margin:type_name -> google.protobuf.Duration
+	21,  // 4: controlplane.v1.SnapshotUpdate.full:type_name -> controlplane.v1.WorkerSnapshot
+	23,  // 5: controlplane.v1.SnapshotUpdate.delta:type_name -> controlplane.v1.SnapshotDelta
+	88,  // 6: controlplane.v1.WorkerSnapshot.generated_at:type_name -> google.protobuf.Timestamp
+	88,  // 7: controlplane.v1.WorkerSnapshot.valid_until:type_name -> google.protobuf.Timestamp
+	24,  // 8: controlplane.v1.WorkerSnapshot.routings:type_name -> controlplane.v1.Routing
+	30,  // 9: controlplane.v1.WorkerSnapshot.proxies:type_name -> controlplane.v1.Proxy
+	32,  // 10: controlplane.v1.WorkerSnapshot.credentials:type_name -> controlplane.v1.Credential
+	22,  // 11: controlplane.v1.WorkerSnapshot.outage_grace:type_name -> controlplane.v1.OutageGrace
+	87,  // 12: controlplane.v1.OutageGrace.duration:type_name -> google.protobuf.Duration
+	88,  // 13: controlplane.v1.SnapshotDelta.generated_at:type_name -> google.protobuf.Timestamp
+	88,  // 14: controlplane.v1.SnapshotDelta.valid_until:type_name -> google.protobuf.Timestamp
+	24,  // 15: controlplane.v1.SnapshotDelta.routings:type_name -> controlplane.v1.Routing
+	30,  // 16: controlplane.v1.SnapshotDelta.upsert_proxies:type_name -> controlplane.v1.Proxy
+	32,  // 17: controlplane.v1.SnapshotDelta.upsert_credentials:type_name -> controlplane.v1.Credential
+	31,  // 18: controlplane.v1.SnapshotDelta.removed_credentials:type_name -> controlplane.v1.CredentialRef
+	22,  // 19: controlplane.v1.SnapshotDelta.outage_grace:type_name -> controlplane.v1.OutageGrace
+	26,  // 20: controlplane.v1.Routing.match:type_name -> controlplane.v1.RoutingMatch
+	27,  // 21: controlplane.v1.Routing.upstreams:type_name -> controlplane.v1.UpstreamRef
+	89,  // 22: controlplane.v1.Routing.plan:type_name -> dona.v1.Plan
 	0,   // 23: controlplane.v1.Routing.on_unavailable:type_name -> controlplane.v1.OnUnavailable
-	84,  // 24: controlplane.v1.Routing.wait_timeout:type_name -> google.protobuf.Duration
-	27,  // 25: controlplane.v1.Routing.target_policy:type_name -> controlplane.v1.TargetPolicy
+	87,  // 24: controlplane.v1.Routing.wait_timeout:type_name -> google.protobuf.Duration
+	28,  // 25: controlplane.v1.Routing.target_policy:type_name -> controlplane.v1.TargetPolicy
 	1,   // 26: controlplane.v1.Routing.resolve:type_name -> controlplane.v1.Resolve
-	28,  // 27: controlplane.v1.Routing.stickiness:type_name -> controlplane.v1.Stickiness
-	84,  // 28: controlplane.v1.Routing.ban_duration:type_name -> google.protobuf.Duration
-	24,  // 29: controlplane.v1.Routing.per_site:type_name -> controlplane.v1.SiteRate
-	84,  // 30: controlplane.v1.SiteRate.period:type_name -> google.protobuf.Duration
+	29,  // 27: controlplane.v1.Routing.stickiness:type_name -> controlplane.v1.Stickiness
+	87,  // 28: controlplane.v1.Routing.ban_duration:type_name -> google.protobuf.Duration
+	25,  // 29: controlplane.v1.Routing.per_site:type_name -> controlplane.v1.SiteRate
+	87,  // 30: controlplane.v1.SiteRate.period:type_name -> google.protobuf.Duration
 	6,   // 31: controlplane.v1.Stickiness.mode:type_name -> controlplane.v1.Stickiness.Mode
-	84,  // 32: controlplane.v1.Stickiness.ttl:type_name -> google.protobuf.Duration
-	84,  // 33: controlplane.v1.Stickiness.idle:type_name -> google.protobuf.Duration
+	87,  // 32: controlplane.v1.Stickiness.ttl:type_name -> google.protobuf.Duration
+	87,  // 33: controlplane.v1.Stickiness.idle:type_name -> google.protobuf.Duration
 	7,   // 34: controlplane.v1.Proxy.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	85,  // 35: controlplane.v1.Proxy.expires_at:type_name -> google.protobuf.Timestamp
-	85,  // 36: controlplane.v1.Proxy.usable_until:type_name -> google.protobuf.Timestamp
+	88,  // 35: controlplane.v1.Proxy.expires_at:type_name -> google.protobuf.Timestamp
+	88,  // 36: controlplane.v1.Proxy.usable_until:type_name -> google.protobuf.Timestamp
 	2,   // 37: controlplane.v1.Proxy.health:type_name -> controlplane.v1.Health
-	77,  // 38: controlplane.v1.Proxy.labels:type_name -> controlplane.v1.Proxy.LabelsEntry
-	85,  // 39: controlplane.v1.ReportRuntimeRequest.observed_at:type_name -> google.protobuf.Timestamp
-	35,  // 40: controlplane.v1.ReportRuntimeRequest.counters:type_name -> controlplane.v1.RuntimeCounter
-	38,  // 41: controlplane.v1.OutcomeBatch.outcomes:type_name -> controlplane.v1.Outcome
+	79,  // 38: controlplane.v1.Proxy.labels:type_name -> controlplane.v1.Proxy.LabelsEntry
+	88,  // 39: controlplane.v1.ReportRuntimeRequest.observed_at:type_name -> google.protobuf.Timestamp
+	36,  // 40: controlplane.v1.ReportRuntimeRequest.counters:type_name -> controlplane.v1.RuntimeCounter
+	39,  // 41: controlplane.v1.OutcomeBatch.outcomes:type_name -> controlplane.v1.Outcome
 	10,  // 42: controlplane.v1.Outcome.stage:type_name -> controlplane.v1.Outcome.Stage
 	3,   // 43: controlplane.v1.Outcome.error_class:type_name -> controlplane.v1.ErrorClass
 	9,   // 44: controlplane.v1.Outcome.verdict:type_name -> controlplane.v1.Outcome.Verdict
 	8,   // 45: controlplane.v1.Outcome.request:type_name -> controlplane.v1.Outcome.Request
 	4,   // 46: controlplane.v1.RegisterCheckerRequest.levels:type_name -> controlplane.v1.CheckLevel
-	43,  // 47: controlplane.v1.RegisterCheckerRequest.probes:type_name -> controlplane.v1.ProbePlugin
+	44,  // 47: controlplane.v1.RegisterCheckerRequest.probes:type_name -> controlplane.v1.ProbePlugin
 	4,   // 48: controlplane.v1.StreamCheckTasksRequest.levels:type_name -> controlplane.v1.CheckLevel
 	4,   // 49: controlplane.v1.CheckTask.level:type_name -> controlplane.v1.CheckLevel
-	29,  // 50: controlplane.v1.CheckTask.proxy:type_name -> controlplane.v1.Proxy
-	31,  // 51: controlplane.v1.CheckTask.credential:type_name -> controlplane.v1.Credential
-	85,  // 52: controlplane.v1.CheckTask.deadline:type_name -> google.protobuf.Timestamp
-	84,  // 53: controlplane.v1.CheckTask.timeout:type_name -> google.protobuf.Duration
-	87,  // 54: controlplane.v1.CheckTask.probe_config:type_name -> google.protobuf.Struct
-	78,  // 55: controlplane.v1.CheckTask.labels:type_name -> controlplane.v1.CheckTask.LabelsEntry
-	48,  // 56: controlplane.v1.ReportObservationsRequest.observations:type_name -> controlplane.v1.HealthObservation
+	30,  // 50: controlplane.v1.CheckTask.proxy:type_name -> controlplane.v1.Proxy
+	32,  // 51: controlplane.v1.CheckTask.credential:type_name -> controlplane.v1.Credential
+	88,  // 52: controlplane.v1.CheckTask.deadline:type_name -> google.protobuf.Timestamp
+	87,  // 53: controlplane.v1.CheckTask.timeout:type_name -> google.protobuf.Duration
+	90,  // 54: controlplane.v1.CheckTask.probe_config:type_name -> google.protobuf.Struct
+	80,  // 55: controlplane.v1.CheckTask.labels:type_name -> controlplane.v1.CheckTask.LabelsEntry
+	49,  // 56: controlplane.v1.ReportObservationsRequest.observations:type_name -> controlplane.v1.HealthObservation
 	4,   // 57: controlplane.v1.HealthObservation.level:type_name -> controlplane.v1.CheckLevel
 	11,  // 58: controlplane.v1.HealthObservation.result:type_name -> controlplane.v1.HealthObservation.Result
 	3,   // 59: controlplane.v1.HealthObservation.error_class:type_name -> controlplane.v1.ErrorClass
-	85,  // 60: controlplane.v1.HealthObservation.observed_at:type_name -> google.protobuf.Timestamp
+	88,  // 60: controlplane.v1.HealthObservation.observed_at:type_name -> google.protobuf.Timestamp
 	7,   // 61: controlplane.v1.HealthObservation.protocol:type_name -> controlplane.v1.Proxy.Protocol
 	5,   // 62: controlplane.v1.HealthObservation.site_failure:type_name -> controlplane.v1.SiteFailure
-	50,  // 63: controlplane.v1.ReportObservationsResponse.receipts:type_name -> controlplane.v1.ObservationReceipt
-	26,  // 64: controlplane.v1.SetRoutingRequest.upstreams:type_name -> controlplane.v1.UpstreamRef
-	87,  // 65: controlplane.v1.SetRoutingRequest.strategy_config:type_name -> google.protobuf.Struct
-	84,  // 66: controlplane.v1.ImportProxiesRequest.ttl:type_name -> google.protobuf.Duration
-	62,  // 67: controlplane.v1.ListProxiesResponse.proxies:type_name -> controlplane.v1.ProxyStatus
-	29,  // 68: controlplane.v1.ProxyStatus.proxy:type_name -> controlplane.v1.Proxy
-	12,  // 69: controlplane.v1.ProxyStatus.state:type_name -> controlplane.v1.ProxyStatus.State
-	85,  // 70: controlplane.v1.ProxyStatus.last_checked_at:type_name -> google.protobuf.Timestamp
-	63,  // 71: controlplane.v1.ProxyStatus.avoided:type_name -> controlplane.v1.Avoidance
-	13,  // 72: controlplane.v1.Avoidance.kind:type_name -> controlplane.v1.Avoidance.Kind
-	85,  // 73: controlplane.v1.Avoidance.until:type_name -> google.protobuf.Timestamp
-	14,  // 74: controlplane.v1.UpdateProxyRequest.action:type_name -> controlplane.v1.UpdateProxyRequest.Action
-	67,  // 75: controlplane.v1.ListWorkersResponse.workers:type_name -> controlplane.v1.WorkerStatus
-	85,  // 76: controlplane.v1.WorkerStatus.session_expires_at:type_name -> google.protobuf.Timestamp
-	15,  // 77: controlplane.v1.DrainTicket.state:type_name -> controlplane.v1.DrainTicket.State
-	7,   // 78: controlplane.v1.ExtractRequest.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	84,  // 79: controlplane.v1.ExtractRequest.min_remaining:type_name -> google.protobuf.Duration
-	79,  // 80: controlplane.v1.ExtractRequest.labels:type_name -> controlplane.v1.ExtractRequest.LabelsEntry
-	72,  // 81: controlplane.v1.ExtractResponse.proxies:type_name -> controlplane.v1.ExtractedProxy
-	29,  // 82: controlplane.v1.ExtractedProxy.proxy:type_name -> controlplane.v1.Proxy
-	31,  // 83: controlplane.v1.ExtractedProxy.credential:type_name -> controlplane.v1.Credential
-	75,  // 84: controlplane.v1.GetAvailabilityResponse.upstreams:type_name -> controlplane.v1.UpstreamAvailability
-	80,  // 85: controlplane.v1.UpstreamAvailability.by_state:type_name -> controlplane.v1.UpstreamAvailability.ByStateEntry
-	76,  // 86: controlplane.v1.UpstreamAvailability.source:type_name -> controlplane.v1.SourceStatus
-	81,  // 87: controlplane.v1.UpstreamAvailability.excluded:type_name -> controlplane.v1.UpstreamAvailability.ExcludedEntry
-	82,  // 88: controlplane.v1.UpstreamAvailability.banned_by_site:type_name -> controlplane.v1.UpstreamAvailability.BannedBySiteEntry
-	83,  // 89: controlplane.v1.UpstreamAvailability.denied_by_site:type_name -> controlplane.v1.UpstreamAvailability.DeniedBySiteEntry
-	85,  // 90: controlplane.v1.SourceStatus.read_at:type_name -> google.protobuf.Timestamp
-	16,  // 91: controlplane.v1.WorkerControlPlane.RegisterWorker:input_type -> controlplane.v1.RegisterWorkerRequest
-	18,  // 92: controlplane.v1.WorkerControlPlane.WatchSnapshots:input_type -> controlplane.v1.WatchSnapshotsRequest
-	32,  // 93: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:input_type -> controlplane.v1.AcknowledgeSnapshotRequest
-	34,  // 94: controlplane.v1.WorkerControlPlane.ReportRuntime:input_type -> controlplane.v1.ReportRuntimeRequest
-	37,  // 95: controlplane.v1.WorkerControlPlane.ReportOutcomes:input_type -> controlplane.v1.OutcomeBatch
-	40,  // 96: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:input_type -> controlplane.v1.AcknowledgeDrainRequest
-	42,  // 97: controlplane.v1.CheckerControlPlane.RegisterChecker:input_type -> controlplane.v1.RegisterCheckerRequest
-	45,  // 98: controlplane.v1.CheckerControlPlane.StreamCheckTasks:input_type -> controlplane.v1.StreamCheckTasksRequest
-	47,  // 99: controlplane.v1.CheckerControlPlane.ReportObservations:input_type -> controlplane.v1.ReportObservationsRequest
-	51,  // 100: controlplane.v1.PoolAdmin.PublishConfig:input_type -> controlplane.v1.PublishConfigRequest
-	53,  // 101: controlplane.v1.PoolAdmin.GetConfig:input_type -> controlplane.v1.GetConfigRequest
-	56,  // 102: controlplane.v1.PoolAdmin.SetUpstreamEnabled:input_type -> controlplane.v1.SetUpstreamEnabledRequest
-	57,  // 103: controlplane.v1.PoolAdmin.SetRouting:input_type -> controlplane.v1.SetRoutingRequest
-	58,  // 104: controlplane.v1.PoolAdmin.ImportProxies:input_type -> controlplane.v1.ImportProxiesRequest
-	60,  // 105: controlplane.v1.PoolAdmin.ListProxies:input_type -> controlplane.v1.ListProxiesRequest
-	65,  // 106: controlplane.v1.PoolAdmin.ListWorkers:input_type -> controlplane.v1.ListWorkersRequest
-	68,  // 107: controlplane.v1.PoolAdmin.BeginDrain:input_type -> controlplane.v1.BeginDrainRequest
-	64,  // 108: controlplane.v1.PoolAdmin.UpdateProxy:input_type -> controlplane.v1.UpdateProxyRequest
-	70,  // 109: controlplane.v1.PoolAdmin.Extract:input_type -> controlplane.v1.ExtractRequest
-	73,  // 110: controlplane.v1.PoolAdmin.GetAvailability:input_type -> controlplane.v1.GetAvailabilityRequest
-	17,  // 111: controlplane.v1.WorkerControlPlane.RegisterWorker:output_type -> controlplane.v1.RegisterWorkerResponse
-	19,  // 112: controlplane.v1.WorkerControlPlane.WatchSnapshots:output_type -> controlplane.v1.SnapshotUpdate
-	33,  // 113: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:output_type -> controlplane.v1.AcknowledgeSnapshotResponse
-	36,  // 114: controlplane.v1.WorkerControlPlane.ReportRuntime:output_type -> controlplane.v1.ReportRuntimeResponse
-	39,  // 115: controlplane.v1.WorkerControlPlane.ReportOutcomes:output_type -> controlplane.v1.ReportOutcomesResponse
-	41,  // 116: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:output_type -> controlplane.v1.AcknowledgeDrainResponse
-	44,  // 117: controlplane.v1.CheckerControlPlane.RegisterChecker:output_type -> controlplane.v1.RegisterCheckerResponse
-	46,  // 118: controlplane.v1.CheckerControlPlane.StreamCheckTasks:output_type -> controlplane.v1.CheckTask
-	49,  // 119: controlplane.v1.CheckerControlPlane.ReportObservations:output_type -> controlplane.v1.ReportObservationsResponse
-	52,  // 120: controlplane.v1.PoolAdmin.PublishConfig:output_type -> controlplane.v1.PublishConfigResponse
-	54,  // 121: controlplane.v1.PoolAdmin.GetConfig:output_type -> controlplane.v1.GetConfigResponse
-	55,  // 122: controlplane.v1.PoolAdmin.SetUpstreamEnabled:output_type -> controlplane.v1.PoolRevision
-	55,  // 123: controlplane.v1.PoolAdmin.SetRouting:output_type -> controlplane.v1.PoolRevision
-	59,  // 124: controlplane.v1.PoolAdmin.ImportProxies:output_type -> controlplane.v1.ImportProxiesResponse
-	61,  // 125: controlplane.v1.PoolAdmin.ListProxies:output_type -> controlplane.v1.ListProxiesResponse
-	66,  // 126: controlplane.v1.PoolAdmin.ListWorkers:output_type -> controlplane.v1.ListWorkersResponse
-	69,  // 127: controlplane.v1.PoolAdmin.BeginDrain:output_type -> controlplane.v1.DrainTicket
-	62,  // 128: controlplane.v1.PoolAdmin.UpdateProxy:output_type -> controlplane.v1.ProxyStatus
-	71,  // 129: controlplane.v1.PoolAdmin.Extract:output_type -> controlplane.v1.ExtractResponse
-	74,  // 130: controlplane.v1.PoolAdmin.GetAvailability:output_type -> controlplane.v1.GetAvailabilityResponse
-	111, // [111:131] is the sub-list for method output_type
-	91,  // [91:111] is the sub-list for method input_type
-	91,  // [91:91] is the sub-list for extension type_name
-	91,  // [91:91] is the sub-list for extension extendee
-	0,   // [0:91] is the sub-list for field type_name
+	51,  // 63: controlplane.v1.ReportObservationsResponse.receipts:type_name -> controlplane.v1.ObservationReceipt
+	27,  // 64: controlplane.v1.SetRoutingRequest.upstreams:type_name -> controlplane.v1.UpstreamRef
+	90,  // 65: controlplane.v1.SetRoutingRequest.strategy_config:type_name -> google.protobuf.Struct
+	87,  // 66: controlplane.v1.ImportProxiesRequest.ttl:type_name -> google.protobuf.Duration
+	12,  // 67: controlplane.v1.ListProxiesRequest.use:type_name -> controlplane.v1.ProxyStatus.Use
+	63,  // 68: controlplane.v1.ListProxiesResponse.proxies:type_name -> controlplane.v1.ProxyStatus
+	30,  // 69: controlplane.v1.ProxyStatus.proxy:type_name -> controlplane.v1.Proxy
+	13,  // 70: controlplane.v1.ProxyStatus.state:type_name -> controlplane.v1.ProxyStatus.State
+	88,  // 71: controlplane.v1.ProxyStatus.last_checked_at:type_name -> google.protobuf.Timestamp
+	64,  // 72: controlplane.v1.ProxyStatus.avoided:type_name -> controlplane.v1.Avoidance
+	12,  // 73: controlplane.v1.ProxyStatus.use:type_name -> controlplane.v1.ProxyStatus.Use
+	14,  // 74: controlplane.v1.Avoidance.kind:type_name -> controlplane.v1.Avoidance.Kind
+	88,  // 75: controlplane.v1.Avoidance.until:type_name -> google.protobuf.Timestamp
+	15,  // 76: controlplane.v1.UpdateProxyRequest.action:type_name -> controlplane.v1.UpdateProxyRequest.Action
+	68,  // 77: controlplane.v1.ListWorkersResponse.workers:type_name -> controlplane.v1.WorkerStatus
+	88,  // 78: controlplane.v1.WorkerStatus.session_expires_at:type_name -> google.protobuf.Timestamp
+	16,  // 79: controlplane.v1.DrainTicket.state:type_name -> controlplane.v1.DrainTicket.State
+	7,   // 80: controlplane.v1.ExtractRequest.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	87,  // 81: controlplane.v1.ExtractRequest.min_remaining:type_name -> google.protobuf.Duration
+	81,  // 82: controlplane.v1.ExtractRequest.labels:type_name -> controlplane.v1.ExtractRequest.LabelsEntry
+	73,  // 83: controlplane.v1.ExtractResponse.proxies:type_name -> controlplane.v1.ExtractedProxy
+	30,  // 84: controlplane.v1.ExtractedProxy.proxy:type_name -> controlplane.v1.Proxy
+	32,  // 85: controlplane.v1.ExtractedProxy.credential:type_name -> controlplane.v1.Credential
+	77,  // 86: controlplane.v1.GetAvailabilityResponse.upstreams:type_name -> controlplane.v1.UpstreamAvailability
+	76,  // 87: controlplane.v1.GetAvailabilityResponse.counts:type_name -> controlplane.v1.ProxyCounts
+	82,  // 88: controlplane.v1.ProxyCounts.by_use:type_name -> controlplane.v1.ProxyCounts.ByUseEntry
+	83,  // 89: controlplane.v1.UpstreamAvailability.by_state:type_name -> controlplane.v1.UpstreamAvailability.ByStateEntry
+	78,  // 90: controlplane.v1.UpstreamAvailability.source:type_name -> controlplane.v1.SourceStatus
+	84,  // 91: controlplane.v1.UpstreamAvailability.excluded:type_name -> controlplane.v1.UpstreamAvailability.ExcludedEntry
+	85,  // 92: controlplane.v1.UpstreamAvailability.banned_by_site:type_name -> controlplane.v1.UpstreamAvailability.BannedBySiteEntry
+	86,  // 93: controlplane.v1.UpstreamAvailability.denied_by_site:type_name -> controlplane.v1.UpstreamAvailability.DeniedBySiteEntry
+	76,  // 94: controlplane.v1.UpstreamAvailability.counts:type_name -> controlplane.v1.ProxyCounts
+	88,  // 95: controlplane.v1.SourceStatus.read_at:type_name -> google.protobuf.Timestamp
+	17,  // 96: controlplane.v1.WorkerControlPlane.RegisterWorker:input_type -> controlplane.v1.RegisterWorkerRequest
+	19,  // 97: controlplane.v1.WorkerControlPlane.WatchSnapshots:input_type -> controlplane.v1.WatchSnapshotsRequest
+	33,  // 98: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:input_type -> controlplane.v1.AcknowledgeSnapshotRequest
+	35,  // 99: controlplane.v1.WorkerControlPlane.ReportRuntime:input_type -> controlplane.v1.ReportRuntimeRequest
+	38,  // 100: controlplane.v1.WorkerControlPlane.ReportOutcomes:input_type -> controlplane.v1.OutcomeBatch
+	41,  // 101: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:input_type -> controlplane.v1.AcknowledgeDrainRequest
+	43,  // 102: controlplane.v1.CheckerControlPlane.RegisterChecker:input_type -> controlplane.v1.RegisterCheckerRequest
+	46,  // 103: controlplane.v1.CheckerControlPlane.StreamCheckTasks:input_type -> controlplane.v1.StreamCheckTasksRequest
+	48,  // 104: controlplane.v1.CheckerControlPlane.ReportObservations:input_type -> controlplane.v1.ReportObservationsRequest
+	52,  // 105: controlplane.v1.PoolAdmin.PublishConfig:input_type -> controlplane.v1.PublishConfigRequest
+	54,  // 106: controlplane.v1.PoolAdmin.GetConfig:input_type -> controlplane.v1.GetConfigRequest
+	57,  // 107: controlplane.v1.PoolAdmin.SetUpstreamEnabled:input_type -> controlplane.v1.SetUpstreamEnabledRequest
+	58,  // 108: controlplane.v1.PoolAdmin.SetRouting:input_type -> controlplane.v1.SetRoutingRequest
+	59,  // 109: controlplane.v1.PoolAdmin.ImportProxies:input_type -> controlplane.v1.ImportProxiesRequest
+	61,  // 110: controlplane.v1.PoolAdmin.ListProxies:input_type -> controlplane.v1.ListProxiesRequest
+	66,  // 111: controlplane.v1.PoolAdmin.ListWorkers:input_type -> controlplane.v1.ListWorkersRequest
+	69,  // 112: controlplane.v1.PoolAdmin.BeginDrain:input_type -> controlplane.v1.BeginDrainRequest
+	65,  // 113: controlplane.v1.PoolAdmin.UpdateProxy:input_type -> controlplane.v1.UpdateProxyRequest
+	71,  // 114: controlplane.v1.PoolAdmin.Extract:input_type -> controlplane.v1.ExtractRequest
+	74,  // 115: controlplane.v1.PoolAdmin.GetAvailability:input_type -> controlplane.v1.GetAvailabilityRequest
+	18,  // 116: controlplane.v1.WorkerControlPlane.RegisterWorker:output_type -> controlplane.v1.RegisterWorkerResponse
+	20,  // 117: controlplane.v1.WorkerControlPlane.WatchSnapshots:output_type -> controlplane.v1.SnapshotUpdate
+	34,  // 118: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:output_type -> controlplane.v1.AcknowledgeSnapshotResponse
+	37,  // 119: controlplane.v1.WorkerControlPlane.ReportRuntime:output_type -> controlplane.v1.ReportRuntimeResponse
+	40,  // 120: controlplane.v1.WorkerControlPlane.ReportOutcomes:output_type -> controlplane.v1.ReportOutcomesResponse
+	42,  // 121: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:output_type -> controlplane.v1.AcknowledgeDrainResponse
+	45,  // 122: controlplane.v1.CheckerControlPlane.RegisterChecker:output_type -> controlplane.v1.RegisterCheckerResponse
+	47,  // 123: controlplane.v1.CheckerControlPlane.StreamCheckTasks:output_type -> controlplane.v1.CheckTask
+	50,  // 124: controlplane.v1.CheckerControlPlane.ReportObservations:output_type -> controlplane.v1.ReportObservationsResponse
+	53,  // 125: controlplane.v1.PoolAdmin.PublishConfig:output_type -> controlplane.v1.PublishConfigResponse
+	55,  // 126: controlplane.v1.PoolAdmin.GetConfig:output_type -> controlplane.v1.GetConfigResponse
+	56,  // 127: controlplane.v1.PoolAdmin.SetUpstreamEnabled:output_type -> controlplane.v1.PoolRevision
+	56,  // 128: controlplane.v1.PoolAdmin.SetRouting:output_type -> controlplane.v1.PoolRevision
+	60,  // 129: controlplane.v1.PoolAdmin.ImportProxies:output_type -> controlplane.v1.ImportProxiesResponse
+	62,  // 130: controlplane.v1.PoolAdmin.ListProxies:output_type -> controlplane.v1.ListProxiesResponse
+	67,  // 131: controlplane.v1.PoolAdmin.ListWorkers:output_type -> controlplane.v1.ListWorkersResponse
+	70,  // 132: controlplane.v1.PoolAdmin.BeginDrain:output_type -> controlplane.v1.DrainTicket
+	63,  // 133: controlplane.v1.PoolAdmin.UpdateProxy:output_type -> controlplane.v1.ProxyStatus
+	72,  // 134: controlplane.v1.PoolAdmin.Extract:output_type -> controlplane.v1.ExtractResponse
+	75,  // 135: controlplane.v1.PoolAdmin.GetAvailability:output_type -> controlplane.v1.GetAvailabilityResponse
+	116, // [116:136] is the sub-list for method output_type
+	96,  // [96:116] is the sub-list for method input_type
+	96,  // [96:96] is the sub-list for extension type_name
+	96,  // [96:96] is the sub-list for extension extendee
+	0,   // [0:96] is the sub-list for field type_name
 }
 
 func init() { file_controlplane_v1_controlplane_proto_init() }
@@ -6631,8 +6879,8 @@ func file_controlplane_v1_controlplane_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_controlplane_v1_controlplane_proto_rawDesc), len(file_controlplane_v1_controlplane_proto_rawDesc)),
-			NumEnums:      16,
-			NumMessages:   68,
+			NumEnums:      17,
+			NumMessages:   70,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -941,8 +941,8 @@ type PoolAdminClient interface {
 	// A proxy whose expiry is extended meanwhile can appear again on a later page.
 	//
 	// Errors:
-	// - INVALID_ARGUMENT: the upstream name is invalid; the state is unknown; page_size
-	//   exceeds 1,000; page_token was not issued by this RPC.
+	// - INVALID_ARGUMENT: the upstream name is invalid; the state or use is unknown;
+	//   page_size exceeds 1,000; page_token was not issued by this RPC.
 	//
 	// Durability: read-only.
 	//
@@ -1226,8 +1226,8 @@ type PoolAdminServer interface {
 	// A proxy whose expiry is extended meanwhile can appear again on a later page.
 	//
 	// Errors:
-	// - INVALID_ARGUMENT: the upstream name is invalid; the state is unknown; page_size
-	//   exceeds 1,000; page_token was not issued by this RPC.
+	// - INVALID_ARGUMENT: the upstream name is invalid; the state or use is unknown;
+	//   page_size exceeds 1,000; page_token was not issued by this RPC.
 	//
 	// Durability: read-only.
 	//

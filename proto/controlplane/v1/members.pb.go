@@ -134,7 +134,8 @@ type Member struct {
 	Version       string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"` // empty if it reports none
 	Zone          string                 `protobuf:"bytes,5,opt,name=zone,proto3" json:"zone,omitempty"`       // of a gateway
 	State         Member_State           `protobuf:"varint,6,opt,name=state,proto3,enum=controlplane.v1.Member_State" json:"state,omitempty"`
-	SeenAt        *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=seen_at,json=seenAt,proto3" json:"seen_at,omitempty"` // approximate for a checker without heartbeats
+	SeenAt        *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=seen_at,json=seenAt,proto3" json:"seen_at,omitempty"`           // approximate for a checker without heartbeats
+	CanForget     bool                   `protobuf:"varint,8,opt,name=can_forget,json=canForget,proto3" json:"can_forget,omitempty"` // set by ListMembers: it is silent or missing, and the caller may call ForgetMembers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -216,6 +217,13 @@ func (x *Member) GetSeenAt() *timestamppb.Timestamp {
 		return x.SeenAt
 	}
 	return nil
+}
+
+func (x *Member) GetCanForget() bool {
+	if x != nil {
+		return x.CanForget
+	}
+	return false
 }
 
 type ListMembersRequest struct {
@@ -510,7 +518,7 @@ var File_controlplane_v1_members_proto protoreflect.FileDescriptor
 
 const file_controlplane_v1_members_proto_rawDesc = "" +
 	"\n" +
-	"\x1dcontrolplane/v1/members.proto\x12\x0fcontrolplane.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb0\x03\n" +
+	"\x1dcontrolplane/v1/members.proto\x12\x0fcontrolplane.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\xcf\x03\n" +
 	"\x06Member\x120\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1c.controlplane.v1.Member.KindR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x1f\n" +
@@ -519,7 +527,9 @@ const file_controlplane_v1_members_proto_rawDesc = "" +
 	"\aversion\x18\x04 \x01(\tR\aversion\x12\x12\n" +
 	"\x04zone\x18\x05 \x01(\tR\x04zone\x123\n" +
 	"\x05state\x18\x06 \x01(\x0e2\x1d.controlplane.v1.Member.StateR\x05state\x123\n" +
-	"\aseen_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x06seenAt\"@\n" +
+	"\aseen_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x06seenAt\x12\x1d\n" +
+	"\n" +
+	"can_forget\x18\b \x01(\bR\tcanForget\"@\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fKIND_GATEWAY\x10\x01\x12\x10\n" +

@@ -77,6 +77,7 @@ type GetTrafficRequest struct {
 	Window        GetTrafficRequest_Window `protobuf:"varint,1,opt,name=window,proto3,enum=controlplane.v1.GetTrafficRequest_Window" json:"window,omitempty"`
 	Limit         uint32                   `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"` // rows of sites, clients and refusals each; 0 = 10
 	Site          string                   `protobuf:"bytes,3,opt,name=site,proto3" json:"site,omitempty"`    // limits sites and refusals to this host name
+	Query         string                   `protobuf:"bytes,4,opt,name=query,proto3" json:"query,omitempty"`  // limits them to the host names that contain this text, or the host of this URL
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -128,6 +129,13 @@ func (x *GetTrafficRequest) GetLimit() uint32 {
 func (x *GetTrafficRequest) GetSite() string {
 	if x != nil {
 		return x.Site
+	}
+	return ""
+}
+
+func (x *GetTrafficRequest) GetQuery() string {
+	if x != nil {
+		return x.Query
 	}
 	return ""
 }
@@ -659,11 +667,12 @@ var File_controlplane_v1_traffic_proto protoreflect.FileDescriptor
 
 const file_controlplane_v1_traffic_proto_rawDesc = "" +
 	"\n" +
-	"\x1dcontrolplane/v1/traffic.proto\x12\x0fcontrolplane.v1\x1a\"controlplane/v1/controlplane.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc3\x01\n" +
+	"\x1dcontrolplane/v1/traffic.proto\x12\x0fcontrolplane.v1\x1a\"controlplane/v1/controlplane.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd9\x01\n" +
 	"\x11GetTrafficRequest\x12A\n" +
 	"\x06window\x18\x01 \x01(\x0e2).controlplane.v1.GetTrafficRequest.WindowR\x06window\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x12\x12\n" +
-	"\x04site\x18\x03 \x01(\tR\x04site\"A\n" +
+	"\x04site\x18\x03 \x01(\tR\x04site\x12\x14\n" +
+	"\x05query\x18\x04 \x01(\tR\x05query\"A\n" +
 	"\x06Window\x12\x16\n" +
 	"\x12WINDOW_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vWINDOW_HOUR\x10\x01\x12\x0e\n" +

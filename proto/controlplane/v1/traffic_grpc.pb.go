@@ -32,8 +32,8 @@ type PoolTrafficClient interface {
 	// are chosen by the gateway's clients: treat them as text.
 	//
 	// Errors:
-	// - INVALID_ARGUMENT: the window is unknown; limit exceeds 1,000; site exceeds 253
-	//   bytes or has control characters; site is set, and the host stores no names.
+	// - INVALID_ARGUMENT: the window is unknown; limit exceeds 1,000; site or query
+	//   exceeds 253 bytes, has control characters, or is set on a host that stores no names.
 	//
 	// Durability: read-only.
 	//
@@ -69,8 +69,8 @@ type PoolTrafficServer interface {
 	// are chosen by the gateway's clients: treat them as text.
 	//
 	// Errors:
-	// - INVALID_ARGUMENT: the window is unknown; limit exceeds 1,000; site exceeds 253
-	//   bytes or has control characters; site is set, and the host stores no names.
+	// - INVALID_ARGUMENT: the window is unknown; limit exceeds 1,000; site or query
+	//   exceeds 253 bytes, has control characters, or is set on a host that stores no names.
 	//
 	// Durability: read-only.
 	//

@@ -886,6 +886,65 @@ func (ControlRolloutRequest_Action) EnumDescriptor() ([]byte, []int) {
 	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 0}
 }
 
+// Offer nothing for an unknown value.
+type Alert_Remedy int32
+
+const (
+	Alert_REMEDY_UNSPECIFIED    Alert_Remedy = 0
+	Alert_REMEDY_FORGET_MEMBERS Alert_Remedy = 1 // Members.ForgetMembers; targets are the IDs
+	Alert_REMEDY_FORGET_CALLERS Alert_Remedy = 2 // Callers.ForgetCallers; targets are the IDs
+	Alert_REMEDY_RELOAD_PLUGIN  Alert_Remedy = 3 // HostAdmin.ReloadPlugin on the same host; the target is KIND/NAME
+	Alert_REMEDY_ADOPT_STORE    Alert_Remedy = 4 // HostAdmin.AdoptStore
+	Alert_REMEDY_RELEASE_STORE  Alert_Remedy = 5 // HostAdmin.ReleaseStore
+)
+
+// Enum value maps for Alert_Remedy.
+var (
+	Alert_Remedy_name = map[int32]string{
+		0: "REMEDY_UNSPECIFIED",
+		1: "REMEDY_FORGET_MEMBERS",
+		2: "REMEDY_FORGET_CALLERS",
+		3: "REMEDY_RELOAD_PLUGIN",
+		4: "REMEDY_ADOPT_STORE",
+		5: "REMEDY_RELEASE_STORE",
+	}
+	Alert_Remedy_value = map[string]int32{
+		"REMEDY_UNSPECIFIED":    0,
+		"REMEDY_FORGET_MEMBERS": 1,
+		"REMEDY_FORGET_CALLERS": 2,
+		"REMEDY_RELOAD_PLUGIN":  3,
+		"REMEDY_ADOPT_STORE":    4,
+		"REMEDY_RELEASE_STORE":  5,
+	}
+)
+
+func (x Alert_Remedy) Enum() *Alert_Remedy {
+	p := new(Alert_Remedy)
+	*p = x
+	return p
+}
+
+func (x Alert_Remedy) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Alert_Remedy) Descriptor() protoreflect.EnumDescriptor {
+	return file_dona_v1_control_proto_enumTypes[14].Descriptor()
+}
+
+func (Alert_Remedy) Type() protoreflect.EnumType {
+	return &file_dona_v1_control_proto_enumTypes[14]
+}
+
+func (x Alert_Remedy) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Alert_Remedy.Descriptor instead.
+func (Alert_Remedy) EnumDescriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 0}
+}
+
 type Alert_Kind int32
 
 const (
@@ -964,11 +1023,11 @@ func (x Alert_Kind) String() string {
 }
 
 func (Alert_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[14].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[15].Descriptor()
 }
 
 func (Alert_Kind) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[14]
+	return &file_dona_v1_control_proto_enumTypes[15]
 }
 
 func (x Alert_Kind) Number() protoreflect.EnumNumber {
@@ -977,7 +1036,7 @@ func (x Alert_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Alert_Kind.Descriptor instead.
 func (Alert_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 1}
 }
 
 // Treat an unknown value like CAUSE_OTHER. A deferred rollback or abort keeps its cause.
@@ -1038,11 +1097,11 @@ func (x RolloutStatus_Cause) String() string {
 }
 
 func (RolloutStatus_Cause) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[15].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[16].Descriptor()
 }
 
 func (RolloutStatus_Cause) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[15]
+	return &file_dona_v1_control_proto_enumTypes[16]
 }
 
 func (x RolloutStatus_Cause) Number() protoreflect.EnumNumber {
@@ -1105,11 +1164,11 @@ func (x RolloutStatus_State) String() string {
 }
 
 func (RolloutStatus_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[16].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[17].Descriptor()
 }
 
 func (RolloutStatus_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[16]
+	return &file_dona_v1_control_proto_enumTypes[17]
 }
 
 func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
@@ -1160,11 +1219,11 @@ func (x ReleaseSummary_Level) String() string {
 }
 
 func (ReleaseSummary_Level) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[17].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[18].Descriptor()
 }
 
 func (ReleaseSummary_Level) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[17]
+	return &file_dona_v1_control_proto_enumTypes[18]
 }
 
 func (x ReleaseSummary_Level) Number() protoreflect.EnumNumber {
@@ -1228,11 +1287,11 @@ func (x ReleaseSummary_Action_Kind) String() string {
 }
 
 func (ReleaseSummary_Action_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[18].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[19].Descriptor()
 }
 
 func (ReleaseSummary_Action_Kind) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[18]
+	return &file_dona_v1_control_proto_enumTypes[19]
 }
 
 func (x ReleaseSummary_Action_Kind) Number() protoreflect.EnumNumber {
@@ -1292,11 +1351,11 @@ func (x AfterPromotionStatus_State) String() string {
 }
 
 func (AfterPromotionStatus_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[19].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[20].Descriptor()
 }
 
 func (AfterPromotionStatus_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[19]
+	return &file_dona_v1_control_proto_enumTypes[20]
 }
 
 func (x AfterPromotionStatus_State) Number() protoreflect.EnumNumber {
@@ -1363,11 +1422,11 @@ func (x AnalysisResult_Cause) String() string {
 }
 
 func (AnalysisResult_Cause) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[20].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[21].Descriptor()
 }
 
 func (AnalysisResult_Cause) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[20]
+	return &file_dona_v1_control_proto_enumTypes[21]
 }
 
 func (x AnalysisResult_Cause) Number() protoreflect.EnumNumber {
@@ -1415,11 +1474,11 @@ func (x StartDeploymentRequest_Strategy) String() string {
 }
 
 func (StartDeploymentRequest_Strategy) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[21].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[22].Descriptor()
 }
 
 func (StartDeploymentRequest_Strategy) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[21]
+	return &file_dona_v1_control_proto_enumTypes[22]
 }
 
 func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
@@ -1473,11 +1532,11 @@ func (x Deployment_State) String() string {
 }
 
 func (Deployment_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[22].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[23].Descriptor()
 }
 
 func (Deployment_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[22]
+	return &file_dona_v1_control_proto_enumTypes[23]
 }
 
 func (x Deployment_State) Number() protoreflect.EnumNumber {
@@ -1525,11 +1584,11 @@ func (x EndpointHealth_State) String() string {
 }
 
 func (EndpointHealth_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[23].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[24].Descriptor()
 }
 
 func (EndpointHealth_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[23]
+	return &file_dona_v1_control_proto_enumTypes[24]
 }
 
 func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
@@ -1577,11 +1636,11 @@ func (x ShapeObservation_Result) String() string {
 }
 
 func (ShapeObservation_Result) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[24].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[25].Descriptor()
 }
 
 func (ShapeObservation_Result) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[24]
+	return &file_dona_v1_control_proto_enumTypes[25]
 }
 
 func (x ShapeObservation_Result) Number() protoreflect.EnumNumber {
@@ -1639,11 +1698,11 @@ func (x TestRun_Problem) String() string {
 }
 
 func (TestRun_Problem) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[25].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[26].Descriptor()
 }
 
 func (TestRun_Problem) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[25]
+	return &file_dona_v1_control_proto_enumTypes[26]
 }
 
 func (x TestRun_Problem) Number() protoreflect.EnumNumber {
@@ -1691,11 +1750,11 @@ func (x TestCase_Outcome) String() string {
 }
 
 func (TestCase_Outcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[26].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[27].Descriptor()
 }
 
 func (TestCase_Outcome) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[26]
+	return &file_dona_v1_control_proto_enumTypes[27]
 }
 
 func (x TestCase_Outcome) Number() protoreflect.EnumNumber {
@@ -6830,15 +6889,17 @@ func (x *ControlRolloutRequest) GetWithdrawal() bool {
 // can include a user's own words.
 type Alert struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Kind          Alert_Kind             `protobuf:"varint,1,opt,name=kind,proto3,enum=dona.v1.Alert_Kind" json:"kind,omitempty"` // treat an unknown value like KIND_OTHER
-	Text          string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`                          // human-readable
-	Service       string                 `protobuf:"bytes,3,opt,name=service,proto3" json:"service,omitempty"`                    // in HostStatus; empty if it is not about one service
-	Variant       string                 `protobuf:"bytes,4,opt,name=variant,proto3" json:"variant,omitempty"`                    // empty if it is not about one variant
-	Route         string                 `protobuf:"bytes,5,opt,name=route,proto3" json:"route,omitempty"`                        // KIND_ROUTE_FAILING and KIND_RESPONSE_CHANGED; empty = the whole service
-	Check         string                 `protobuf:"bytes,6,opt,name=check,proto3" json:"check,omitempty"`                        // KIND_CHECK_BREACHED and KIND_CHECK_WITHOUT_DATA
-	Difference    string                 `protobuf:"bytes,7,opt,name=difference,proto3" json:"difference,omitempty"`              // the name under which it can be accepted, if that is advisable
-	GoBack        string                 `protobuf:"bytes,8,opt,name=go_back,json=goBack,proto3" json:"go_back,omitempty"`        // the variant to return to, if that is advisable
-	Source        string                 `protobuf:"bytes,9,opt,name=source,proto3" json:"source,omitempty"`                      // in HostStatus: the component that raised it, as in the metric dona_alarms
+	Kind          Alert_Kind             `protobuf:"varint,1,opt,name=kind,proto3,enum=dona.v1.Alert_Kind" json:"kind,omitempty"`        // treat an unknown value like KIND_OTHER
+	Text          string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`                                 // human-readable
+	Service       string                 `protobuf:"bytes,3,opt,name=service,proto3" json:"service,omitempty"`                           // in HostStatus; empty if it is not about one service
+	Variant       string                 `protobuf:"bytes,4,opt,name=variant,proto3" json:"variant,omitempty"`                           // empty if it is not about one variant
+	Route         string                 `protobuf:"bytes,5,opt,name=route,proto3" json:"route,omitempty"`                               // KIND_ROUTE_FAILING and KIND_RESPONSE_CHANGED; empty = the whole service
+	Check         string                 `protobuf:"bytes,6,opt,name=check,proto3" json:"check,omitempty"`                               // KIND_CHECK_BREACHED and KIND_CHECK_WITHOUT_DATA
+	Difference    string                 `protobuf:"bytes,7,opt,name=difference,proto3" json:"difference,omitempty"`                     // the name under which it can be accepted, if that is advisable
+	GoBack        string                 `protobuf:"bytes,8,opt,name=go_back,json=goBack,proto3" json:"go_back,omitempty"`               // the variant to return to, if that is advisable
+	Source        string                 `protobuf:"bytes,9,opt,name=source,proto3" json:"source,omitempty"`                             // in HostStatus: the component that raised it, as in the metric dona_alarms
+	Remedy        Alert_Remedy           `protobuf:"varint,10,opt,name=remedy,proto3,enum=dona.v1.Alert_Remedy" json:"remedy,omitempty"` // in HostStatus: the call that clears it; unset unless the caller can make that call now
+	Targets       []string               `protobuf:"bytes,11,rep,name=targets,proto3" json:"targets,omitempty"`                          // of remedy
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6934,6 +6995,20 @@ func (x *Alert) GetSource() string {
 		return x.Source
 	}
 	return ""
+}
+
+func (x *Alert) GetRemedy() Alert_Remedy {
+	if x != nil {
+		return x.Remedy
+	}
+	return Alert_REMEDY_UNSPECIFIED
+}
+
+func (x *Alert) GetTargets() []string {
+	if x != nil {
+		return x.Targets
+	}
+	return nil
 }
 
 type RolloutStatus struct {
@@ -13118,7 +13193,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0eACTION_APPROVE\x10\b\x12\x1c\n" +
 	"\x18ACTION_ACCEPT_DIFFERENCE\x10\t\x12\x16\n" +
 	"\x12ACTION_ROLLBACK_TO\x10\n" +
-	"\"\xaa\x05\n" +
+	"\"\x98\a\n" +
 	"\x05Alert\x12'\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x13.dona.v1.Alert.KindR\x04kind\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x18\n" +
@@ -13130,7 +13205,17 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"difference\x18\a \x01(\tR\n" +
 	"difference\x12\x17\n" +
 	"\ago_back\x18\b \x01(\tR\x06goBack\x12\x16\n" +
-	"\x06source\x18\t \x01(\tR\x06source\"\xb2\x03\n" +
+	"\x06source\x18\t \x01(\tR\x06source\x12-\n" +
+	"\x06remedy\x18\n" +
+	" \x01(\x0e2\x15.dona.v1.Alert.RemedyR\x06remedy\x12\x18\n" +
+	"\atargets\x18\v \x03(\tR\atargets\"\xa2\x01\n" +
+	"\x06Remedy\x12\x16\n" +
+	"\x12REMEDY_UNSPECIFIED\x10\x00\x12\x19\n" +
+	"\x15REMEDY_FORGET_MEMBERS\x10\x01\x12\x19\n" +
+	"\x15REMEDY_FORGET_CALLERS\x10\x02\x12\x18\n" +
+	"\x14REMEDY_RELOAD_PLUGIN\x10\x03\x12\x16\n" +
+	"\x12REMEDY_ADOPT_STORE\x10\x04\x12\x18\n" +
+	"\x14REMEDY_RELEASE_STORE\x10\x05\"\xb2\x03\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -13877,7 +13962,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 	return file_dona_v1_control_proto_rawDescData
 }
 
-var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 27)
+var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 28)
 var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 120)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
@@ -13894,349 +13979,351 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(AuditEvent_Decision)(0),             // 11: dona.v1.AuditEvent.Decision
 	(AnalysisQuery_When)(0),              // 12: dona.v1.AnalysisQuery.When
 	(ControlRolloutRequest_Action)(0),    // 13: dona.v1.ControlRolloutRequest.Action
-	(Alert_Kind)(0),                      // 14: dona.v1.Alert.Kind
-	(RolloutStatus_Cause)(0),             // 15: dona.v1.RolloutStatus.Cause
-	(RolloutStatus_State)(0),             // 16: dona.v1.RolloutStatus.State
-	(ReleaseSummary_Level)(0),            // 17: dona.v1.ReleaseSummary.Level
-	(ReleaseSummary_Action_Kind)(0),      // 18: dona.v1.ReleaseSummary.Action.Kind
-	(AfterPromotionStatus_State)(0),      // 19: dona.v1.AfterPromotionStatus.State
-	(AnalysisResult_Cause)(0),            // 20: dona.v1.AnalysisResult.Cause
-	(StartDeploymentRequest_Strategy)(0), // 21: dona.v1.StartDeploymentRequest.Strategy
-	(Deployment_State)(0),                // 22: dona.v1.Deployment.State
-	(EndpointHealth_State)(0),            // 23: dona.v1.EndpointHealth.State
-	(ShapeObservation_Result)(0),         // 24: dona.v1.ShapeObservation.Result
-	(TestRun_Problem)(0),                 // 25: dona.v1.TestRun.Problem
-	(TestCase_Outcome)(0),                // 26: dona.v1.TestCase.Outcome
-	(*Empty)(nil),                        // 27: dona.v1.Empty
-	(*EndpointHeartbeat)(nil),            // 28: dona.v1.EndpointHeartbeat
-	(*ErrorCounts)(nil),                  // 29: dona.v1.ErrorCounts
-	(*UncaughtError)(nil),                // 30: dona.v1.UncaughtError
-	(*GetDrainStatusRequest)(nil),        // 31: dona.v1.GetDrainStatusRequest
-	(*DrainStatus)(nil),                  // 32: dona.v1.DrainStatus
-	(*RegisterAck)(nil),                  // 33: dona.v1.RegisterAck
-	(*WatchConfigRequest)(nil),           // 34: dona.v1.WatchConfigRequest
-	(*ConfigSnapshot)(nil),               // 35: dona.v1.ConfigSnapshot
-	(*ConnectionRules)(nil),              // 36: dona.v1.ConnectionRules
-	(*Boundaries)(nil),                   // 37: dona.v1.Boundaries
-	(*PreviewTarget)(nil),                // 38: dona.v1.PreviewTarget
-	(*LastResort)(nil),                   // 39: dona.v1.LastResort
-	(*LastResortEndpoint)(nil),           // 40: dona.v1.LastResortEndpoint
-	(*Endpoint)(nil),                     // 41: dona.v1.Endpoint
-	(*VariantWeight)(nil),                // 42: dona.v1.VariantWeight
-	(*Route)(nil),                        // 43: dona.v1.Route
-	(*SetWeightsRequest)(nil),            // 44: dona.v1.SetWeightsRequest
-	(*VariantShare)(nil),                 // 45: dona.v1.VariantShare
-	(*ResidencyPolicy)(nil),              // 46: dona.v1.ResidencyPolicy
-	(*FlagRule)(nil),                     // 47: dona.v1.FlagRule
-	(*FlagValue)(nil),                    // 48: dona.v1.FlagValue
-	(*Condition)(nil),                    // 49: dona.v1.Condition
-	(*Bucketing)(nil),                    // 50: dona.v1.Bucketing
-	(*SplitShare)(nil),                   // 51: dona.v1.SplitShare
-	(*TargetingRule)(nil),                // 52: dona.v1.TargetingRule
-	(*SetFlagRequest)(nil),               // 53: dona.v1.SetFlagRequest
-	(*FlagInfo)(nil),                     // 54: dona.v1.FlagInfo
-	(*StatsBatch)(nil),                   // 55: dona.v1.StatsBatch
-	(*CallAccount)(nil),                  // 56: dona.v1.CallAccount
-	(*RouteWatch)(nil),                   // 57: dona.v1.RouteWatch
-	(*RouteTest)(nil),                    // 58: dona.v1.RouteTest
-	(*RehearsalSettings)(nil),            // 59: dona.v1.RehearsalSettings
-	(*BakeSettings)(nil),                 // 60: dona.v1.BakeSettings
-	(*RehearsalReport)(nil),              // 61: dona.v1.RehearsalReport
-	(*Page)(nil),                         // 62: dona.v1.Page
-	(*RouteOpinions)(nil),                // 63: dona.v1.RouteOpinions
-	(*RoutingProblems)(nil),              // 64: dona.v1.RoutingProblems
-	(*CertificateProblem)(nil),           // 65: dona.v1.CertificateProblem
-	(*FlagUse)(nil),                      // 66: dona.v1.FlagUse
-	(*OpenCalls)(nil),                    // 67: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 68: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 69: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 70: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 71: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 72: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 73: dona.v1.StartRolloutRequest
-	(*ExploreLogin)(nil),                 // 74: dona.v1.ExploreLogin
-	(*RolloutStep)(nil),                  // 75: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 76: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 77: dona.v1.ControlRolloutRequest
-	(*Alert)(nil),                        // 78: dona.v1.Alert
-	(*RolloutStatus)(nil),                // 79: dona.v1.RolloutStatus
-	(*ReleaseSummary)(nil),               // 80: dona.v1.ReleaseSummary
-	(*BakeStatus)(nil),                   // 81: dona.v1.BakeStatus
-	(*AfterPromotionStatus)(nil),         // 82: dona.v1.AfterPromotionStatus
-	(*AnalysisResult)(nil),               // 83: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 84: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 85: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 86: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 87: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 88: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 89: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 90: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 91: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 92: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 93: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 94: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 95: dona.v1.StatusReply
-	(*ConnectionStatus)(nil),             // 96: dona.v1.ConnectionStatus
-	(*PlaintextCaller)(nil),              // 97: dona.v1.PlaintextCaller
-	(*Primary)(nil),                      // 98: dona.v1.Primary
-	(*ServiceHealth)(nil),                // 99: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 100: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 101: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 102: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 103: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 104: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 105: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 106: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 107: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 108: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 109: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 110: dona.v1.IngressRules
-	(*SharedService)(nil),                // 111: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 112: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 113: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 114: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 115: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 116: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 117: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 118: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 119: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 120: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 121: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 122: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 123: dona.v1.Comparison
-	(*SuspectedRoute)(nil),               // 124: dona.v1.SuspectedRoute
-	(*FailedRoute)(nil),                  // 125: dona.v1.FailedRoute
-	(*ComparedTraffic)(nil),              // 126: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 127: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 128: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 129: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 130: dona.v1.CallSample
-	(*ShapeChange)(nil),                  // 131: dona.v1.ShapeChange
-	(*ShapeObservation)(nil),             // 132: dona.v1.ShapeObservation
-	(*TestResults)(nil),                  // 133: dona.v1.TestResults
-	(*TestRun)(nil),                      // 134: dona.v1.TestRun
-	(*TestCase)(nil),                     // 135: dona.v1.TestCase
-	(*TestSummary)(nil),                  // 136: dona.v1.TestSummary
-	nil,                                  // 137: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 138: dona.v1.Boundaries.ByRegionEntry
-	(*ReleaseSummary_Evidence)(nil),      // 139: dona.v1.ReleaseSummary.Evidence
-	(*ReleaseSummary_Action)(nil),        // 140: dona.v1.ReleaseSummary.Action
-	nil,                                  // 141: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 142: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 143: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 144: dona.v1.Release.ConfigEntry
-	nil,                                  // 145: dona.v1.StatusReply.VariantImagesEntry
-	nil,                                  // 146: dona.v1.ConnectionStatus.ExposedAddressesEntry
-	(*Plan)(nil),                         // 147: dona.v1.Plan
-	(*fieldmaskpb.FieldMask)(nil),        // 148: google.protobuf.FieldMask
-	(*structpb.Struct)(nil),              // 149: google.protobuf.Struct
+	(Alert_Remedy)(0),                    // 14: dona.v1.Alert.Remedy
+	(Alert_Kind)(0),                      // 15: dona.v1.Alert.Kind
+	(RolloutStatus_Cause)(0),             // 16: dona.v1.RolloutStatus.Cause
+	(RolloutStatus_State)(0),             // 17: dona.v1.RolloutStatus.State
+	(ReleaseSummary_Level)(0),            // 18: dona.v1.ReleaseSummary.Level
+	(ReleaseSummary_Action_Kind)(0),      // 19: dona.v1.ReleaseSummary.Action.Kind
+	(AfterPromotionStatus_State)(0),      // 20: dona.v1.AfterPromotionStatus.State
+	(AnalysisResult_Cause)(0),            // 21: dona.v1.AnalysisResult.Cause
+	(StartDeploymentRequest_Strategy)(0), // 22: dona.v1.StartDeploymentRequest.Strategy
+	(Deployment_State)(0),                // 23: dona.v1.Deployment.State
+	(EndpointHealth_State)(0),            // 24: dona.v1.EndpointHealth.State
+	(ShapeObservation_Result)(0),         // 25: dona.v1.ShapeObservation.Result
+	(TestRun_Problem)(0),                 // 26: dona.v1.TestRun.Problem
+	(TestCase_Outcome)(0),                // 27: dona.v1.TestCase.Outcome
+	(*Empty)(nil),                        // 28: dona.v1.Empty
+	(*EndpointHeartbeat)(nil),            // 29: dona.v1.EndpointHeartbeat
+	(*ErrorCounts)(nil),                  // 30: dona.v1.ErrorCounts
+	(*UncaughtError)(nil),                // 31: dona.v1.UncaughtError
+	(*GetDrainStatusRequest)(nil),        // 32: dona.v1.GetDrainStatusRequest
+	(*DrainStatus)(nil),                  // 33: dona.v1.DrainStatus
+	(*RegisterAck)(nil),                  // 34: dona.v1.RegisterAck
+	(*WatchConfigRequest)(nil),           // 35: dona.v1.WatchConfigRequest
+	(*ConfigSnapshot)(nil),               // 36: dona.v1.ConfigSnapshot
+	(*ConnectionRules)(nil),              // 37: dona.v1.ConnectionRules
+	(*Boundaries)(nil),                   // 38: dona.v1.Boundaries
+	(*PreviewTarget)(nil),                // 39: dona.v1.PreviewTarget
+	(*LastResort)(nil),                   // 40: dona.v1.LastResort
+	(*LastResortEndpoint)(nil),           // 41: dona.v1.LastResortEndpoint
+	(*Endpoint)(nil),                     // 42: dona.v1.Endpoint
+	(*VariantWeight)(nil),                // 43: dona.v1.VariantWeight
+	(*Route)(nil),                        // 44: dona.v1.Route
+	(*SetWeightsRequest)(nil),            // 45: dona.v1.SetWeightsRequest
+	(*VariantShare)(nil),                 // 46: dona.v1.VariantShare
+	(*ResidencyPolicy)(nil),              // 47: dona.v1.ResidencyPolicy
+	(*FlagRule)(nil),                     // 48: dona.v1.FlagRule
+	(*FlagValue)(nil),                    // 49: dona.v1.FlagValue
+	(*Condition)(nil),                    // 50: dona.v1.Condition
+	(*Bucketing)(nil),                    // 51: dona.v1.Bucketing
+	(*SplitShare)(nil),                   // 52: dona.v1.SplitShare
+	(*TargetingRule)(nil),                // 53: dona.v1.TargetingRule
+	(*SetFlagRequest)(nil),               // 54: dona.v1.SetFlagRequest
+	(*FlagInfo)(nil),                     // 55: dona.v1.FlagInfo
+	(*StatsBatch)(nil),                   // 56: dona.v1.StatsBatch
+	(*CallAccount)(nil),                  // 57: dona.v1.CallAccount
+	(*RouteWatch)(nil),                   // 58: dona.v1.RouteWatch
+	(*RouteTest)(nil),                    // 59: dona.v1.RouteTest
+	(*RehearsalSettings)(nil),            // 60: dona.v1.RehearsalSettings
+	(*BakeSettings)(nil),                 // 61: dona.v1.BakeSettings
+	(*RehearsalReport)(nil),              // 62: dona.v1.RehearsalReport
+	(*Page)(nil),                         // 63: dona.v1.Page
+	(*RouteOpinions)(nil),                // 64: dona.v1.RouteOpinions
+	(*RoutingProblems)(nil),              // 65: dona.v1.RoutingProblems
+	(*CertificateProblem)(nil),           // 66: dona.v1.CertificateProblem
+	(*FlagUse)(nil),                      // 67: dona.v1.FlagUse
+	(*OpenCalls)(nil),                    // 68: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 69: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 70: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 71: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 72: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 73: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 74: dona.v1.StartRolloutRequest
+	(*ExploreLogin)(nil),                 // 75: dona.v1.ExploreLogin
+	(*RolloutStep)(nil),                  // 76: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 77: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 78: dona.v1.ControlRolloutRequest
+	(*Alert)(nil),                        // 79: dona.v1.Alert
+	(*RolloutStatus)(nil),                // 80: dona.v1.RolloutStatus
+	(*ReleaseSummary)(nil),               // 81: dona.v1.ReleaseSummary
+	(*BakeStatus)(nil),                   // 82: dona.v1.BakeStatus
+	(*AfterPromotionStatus)(nil),         // 83: dona.v1.AfterPromotionStatus
+	(*AnalysisResult)(nil),               // 84: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 85: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 86: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 87: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 88: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 89: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 90: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 91: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 92: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 93: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 94: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 95: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 96: dona.v1.StatusReply
+	(*ConnectionStatus)(nil),             // 97: dona.v1.ConnectionStatus
+	(*PlaintextCaller)(nil),              // 98: dona.v1.PlaintextCaller
+	(*Primary)(nil),                      // 99: dona.v1.Primary
+	(*ServiceHealth)(nil),                // 100: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 101: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 102: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 103: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 104: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 105: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 106: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 107: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 108: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 109: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 110: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 111: dona.v1.IngressRules
+	(*SharedService)(nil),                // 112: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 113: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 114: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 115: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 116: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 117: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 118: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 119: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 120: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 121: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 122: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 123: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 124: dona.v1.Comparison
+	(*SuspectedRoute)(nil),               // 125: dona.v1.SuspectedRoute
+	(*FailedRoute)(nil),                  // 126: dona.v1.FailedRoute
+	(*ComparedTraffic)(nil),              // 127: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 128: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 129: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 130: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 131: dona.v1.CallSample
+	(*ShapeChange)(nil),                  // 132: dona.v1.ShapeChange
+	(*ShapeObservation)(nil),             // 133: dona.v1.ShapeObservation
+	(*TestResults)(nil),                  // 134: dona.v1.TestResults
+	(*TestRun)(nil),                      // 135: dona.v1.TestRun
+	(*TestCase)(nil),                     // 136: dona.v1.TestCase
+	(*TestSummary)(nil),                  // 137: dona.v1.TestSummary
+	nil,                                  // 138: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 139: dona.v1.Boundaries.ByRegionEntry
+	(*ReleaseSummary_Evidence)(nil),      // 140: dona.v1.ReleaseSummary.Evidence
+	(*ReleaseSummary_Action)(nil),        // 141: dona.v1.ReleaseSummary.Action
+	nil,                                  // 142: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 143: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 144: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 145: dona.v1.Release.ConfigEntry
+	nil,                                  // 146: dona.v1.StatusReply.VariantImagesEntry
+	nil,                                  // 147: dona.v1.ConnectionStatus.ExposedAddressesEntry
+	(*Plan)(nil),                         // 148: dona.v1.Plan
+	(*fieldmaskpb.FieldMask)(nil),        // 149: google.protobuf.FieldMask
+	(*structpb.Struct)(nil),              // 150: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	137, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
-	29,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
-	30,  // 2: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
-	41,  // 3: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	42,  // 4: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	47,  // 5: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	46,  // 6: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	147, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	138, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	30,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
+	31,  // 2: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
+	42,  // 3: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	43,  // 4: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	48,  // 5: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	47,  // 6: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	148, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	5,   // 8: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	6,   // 9: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	39,  // 10: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	59,  // 11: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
-	38,  // 12: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
-	57,  // 13: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
-	37,  // 14: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
-	36,  // 15: dona.v1.ConfigSnapshot.connection:type_name -> dona.v1.ConnectionRules
-	138, // 16: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
-	40,  // 17: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
-	42,  // 18: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
-	41,  // 19: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	40,  // 10: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
+	60,  // 11: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
+	39,  // 12: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
+	58,  // 13: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
+	38,  // 14: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
+	37,  // 15: dona.v1.ConfigSnapshot.connection:type_name -> dona.v1.ConnectionRules
+	139, // 16: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
+	41,  // 17: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	43,  // 18: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	42,  // 19: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
 	7,   // 20: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
-	43,  // 21: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
-	45,  // 22: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	52,  // 23: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	44,  // 21: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
+	46,  // 22: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	53,  // 23: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
 	0,   // 24: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	48,  // 25: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	49,  // 26: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	49,  // 25: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	50,  // 26: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
 	8,   // 27: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	50,  // 28: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	51,  // 28: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
 	9,   // 29: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	49,  // 30: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	51,  // 31: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	50,  // 32: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	47,  // 33: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	54,  // 34: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	68,  // 35: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	69,  // 36: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	70,  // 37: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	71,  // 38: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	68,  // 39: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	67,  // 40: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	66,  // 41: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	64,  // 42: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
-	61,  // 43: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
-	56,  // 44: dona.v1.StatsBatch.account:type_name -> dona.v1.CallAccount
+	50,  // 30: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	52,  // 31: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	51,  // 32: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	48,  // 33: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	55,  // 34: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
+	69,  // 35: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	70,  // 36: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	71,  // 37: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	72,  // 38: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	69,  // 39: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	68,  // 40: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	67,  // 41: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	65,  // 42: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	62,  // 43: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
+	57,  // 44: dona.v1.StatsBatch.account:type_name -> dona.v1.CallAccount
 	10,  // 45: dona.v1.CallAccount.state:type_name -> dona.v1.CallAccount.State
-	58,  // 46: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
-	60,  // 47: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
-	62,  // 48: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
-	63,  // 49: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
-	63,  // 50: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
-	65,  // 51: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	130, // 52: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	59,  // 46: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
+	61,  // 47: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
+	63,  // 48: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
+	64,  // 49: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
+	64,  // 50: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
+	66,  // 51: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
+	131, // 52: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
 	1,   // 53: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
 	11,  // 54: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	76,  // 55: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	75,  // 56: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	43,  // 57: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	74,  // 58: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
-	148, // 59: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
-	149, // 60: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	77,  // 55: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	76,  // 56: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	44,  // 57: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	75,  // 58: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
+	149, // 59: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
+	150, // 60: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
 	12,  // 61: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
 	13,  // 62: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	14,  // 63: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
-	16,  // 64: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	83,  // 65: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	75,  // 66: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	81,  // 67: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
-	82,  // 68: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
-	80,  // 69: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
-	15,  // 70: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
-	78,  // 71: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
-	78,  // 72: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
-	136, // 73: dona.v1.RolloutStatus.tests:type_name -> dona.v1.TestSummary
-	17,  // 74: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
-	139, // 75: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
-	140, // 76: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
-	19,  // 77: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
-	2,   // 78: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	20,  // 79: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
-	141, // 80: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	142, // 81: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	143, // 82: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	144, // 83: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	21,  // 84: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	73,  // 85: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	21,  // 86: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	22,  // 87: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	46,  // 88: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	149, // 89: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	149, // 90: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	35,  // 91: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	79,  // 92: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	84,  // 93: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	90,  // 94: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	107, // 95: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	108, // 96: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	111, // 97: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	106, // 98: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	105, // 99: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	103, // 100: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	145, // 101: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	41,  // 102: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	99,  // 103: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	96,  // 104: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
-	97,  // 105: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
-	41,  // 106: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
-	146, // 107: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
-	98,  // 108: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
-	100, // 109: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	101, // 110: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	102, // 111: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	104, // 112: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	23,  // 113: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	46,  // 114: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	149, // 115: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	149, // 116: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 117: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	71,  // 118: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	108, // 119: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	86,  // 120: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	88,  // 121: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	126, // 122: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	126, // 123: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	126, // 124: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	126, // 125: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	126, // 126: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	126, // 127: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	126, // 128: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	63,  // 129: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	125, // 130: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	124, // 131: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
-	30,  // 132: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
-	126, // 133: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
-	131, // 134: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
-	4,   // 135: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	128, // 136: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	128, // 137: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	127, // 138: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	128, // 139: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	128, // 140: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	129, // 141: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	4,   // 142: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	3,   // 143: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
-	132, // 144: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
-	131, // 145: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
-	24,  // 146: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
-	134, // 147: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
-	135, // 148: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
-	25,  // 149: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
-	26,  // 150: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
-	18,  // 151: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
-	28,  // 152: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	34,  // 153: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	55,  // 154: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	109, // 155: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	31,  // 156: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	53,  // 157: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	73,  // 158: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	77,  // 159: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	44,  // 160: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	85,  // 161: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	87,  // 162: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	89,  // 163: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	91,  // 164: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	92,  // 165: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	93,  // 166: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	94,  // 167: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	94,  // 168: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	119, // 169: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	112, // 170: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	114, // 171: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	116, // 172: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	117, // 173: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	118, // 174: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	121, // 175: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	33,  // 176: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	35,  // 177: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	72,  // 178: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	110, // 179: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	32,  // 180: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	27,  // 181: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	27,  // 182: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	79,  // 183: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	27,  // 184: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	86,  // 185: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	88,  // 186: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	90,  // 187: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	27,  // 188: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	27,  // 189: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	27,  // 190: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	95,  // 191: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	95,  // 192: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	120, // 193: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	113, // 194: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	115, // 195: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	27,  // 196: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	27,  // 197: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	27,  // 198: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	122, // 199: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	176, // [176:200] is the sub-list for method output_type
-	152, // [152:176] is the sub-list for method input_type
-	152, // [152:152] is the sub-list for extension type_name
-	152, // [152:152] is the sub-list for extension extendee
-	0,   // [0:152] is the sub-list for field type_name
+	15,  // 63: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
+	14,  // 64: dona.v1.Alert.remedy:type_name -> dona.v1.Alert.Remedy
+	17,  // 65: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	84,  // 66: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	76,  // 67: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	82,  // 68: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
+	83,  // 69: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
+	81,  // 70: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
+	16,  // 71: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
+	79,  // 72: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
+	79,  // 73: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
+	137, // 74: dona.v1.RolloutStatus.tests:type_name -> dona.v1.TestSummary
+	18,  // 75: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
+	140, // 76: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
+	141, // 77: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
+	20,  // 78: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
+	2,   // 79: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	21,  // 80: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
+	142, // 81: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	143, // 82: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	144, // 83: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	145, // 84: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	22,  // 85: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	74,  // 86: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	22,  // 87: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	23,  // 88: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	47,  // 89: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	150, // 90: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	150, // 91: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	36,  // 92: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	80,  // 93: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	85,  // 94: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	91,  // 95: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	108, // 96: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	109, // 97: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	112, // 98: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	107, // 99: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	106, // 100: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	104, // 101: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	146, // 102: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	42,  // 103: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	100, // 104: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	97,  // 105: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
+	98,  // 106: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
+	42,  // 107: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
+	147, // 108: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
+	99,  // 109: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
+	101, // 110: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	102, // 111: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	103, // 112: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	105, // 113: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	24,  // 114: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	47,  // 115: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	150, // 116: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	150, // 117: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 118: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	72,  // 119: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	109, // 120: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	87,  // 121: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	89,  // 122: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	127, // 123: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	127, // 124: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	127, // 125: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	127, // 126: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	127, // 127: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	127, // 128: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	127, // 129: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	64,  // 130: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	126, // 131: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	125, // 132: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	31,  // 133: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
+	127, // 134: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
+	132, // 135: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
+	4,   // 136: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	129, // 137: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	129, // 138: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	128, // 139: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	129, // 140: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	129, // 141: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	130, // 142: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	4,   // 143: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	3,   // 144: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
+	133, // 145: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
+	132, // 146: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
+	25,  // 147: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
+	135, // 148: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
+	136, // 149: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
+	26,  // 150: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
+	27,  // 151: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
+	19,  // 152: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
+	29,  // 153: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	35,  // 154: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	56,  // 155: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	110, // 156: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	32,  // 157: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	54,  // 158: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	74,  // 159: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	78,  // 160: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	45,  // 161: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	86,  // 162: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	88,  // 163: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	90,  // 164: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	92,  // 165: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	93,  // 166: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	94,  // 167: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	95,  // 168: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	95,  // 169: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	120, // 170: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	113, // 171: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	115, // 172: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	117, // 173: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	118, // 174: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	119, // 175: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	122, // 176: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	34,  // 177: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	36,  // 178: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	73,  // 179: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	111, // 180: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	33,  // 181: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	28,  // 182: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	28,  // 183: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	80,  // 184: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	28,  // 185: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	87,  // 186: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	89,  // 187: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	91,  // 188: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	28,  // 189: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	28,  // 190: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	28,  // 191: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	96,  // 192: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	96,  // 193: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	121, // 194: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	114, // 195: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	116, // 196: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	28,  // 197: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	28,  // 198: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	28,  // 199: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	123, // 200: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	177, // [177:201] is the sub-list for method output_type
+	153, // [153:177] is the sub-list for method input_type
+	153, // [153:153] is the sub-list for extension type_name
+	153, // [153:153] is the sub-list for extension extendee
+	0,   // [0:153] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -14262,7 +14349,7 @@ func file_dona_v1_control_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
-			NumEnums:      27,
+			NumEnums:      28,
 			NumMessages:   120,
 			NumExtensions: 0,
 			NumServices:   1,

@@ -250,12 +250,14 @@ type PluginStatus struct {
 	Instances     uint32                 `protobuf:"varint,12,opt,name=instances,proto3" json:"instances,omitempty"`
 	Required      bool                   `protobuf:"varint,13,opt,name=required,proto3" json:"required,omitempty"`
 	FailedCalls   uint64                 `protobuf:"varint,14,opt,name=failed_calls,json=failedCalls,proto3" json:"failed_calls,omitempty"` // since the host started
-	LastError     string                 `protobuf:"bytes,15,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`        // error of the most recent failed call
+	LastError     string                 `protobuf:"bytes,15,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`        // of the most recent failed call, start or reload, or crash
 	LastErrorUnix int64                  `protobuf:"varint,16,opt,name=last_error_unix,json=lastErrorUnix,proto3" json:"last_error_unix,omitempty"`
 	HostId        string                 `protobuf:"bytes,17,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"` // set in other_hosts
 	// With all_members, if there are several: the result of the reload on each. A failure is
 	// then reported here instead of as an error.
 	Members       []*PluginMember `protobuf:"bytes,18,rep,name=members,proto3" json:"members,omitempty"`
+	CanReload     bool            `protobuf:"varint,19,opt,name=can_reload,json=canReload,proto3" json:"can_reload,omitempty"`         // set by ListPlugins: it is in use, and the caller can call ReloadPlugin now
+	CanReadLogs   bool            `protobuf:"varint,20,opt,name=can_read_logs,json=canReadLogs,proto3" json:"can_read_logs,omitempty"` // set by ListPlugins: the caller may call TailPluginLogs
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -414,6 +416,20 @@ func (x *PluginStatus) GetMembers() []*PluginMember {
 		return x.Members
 	}
 	return nil
+}
+
+func (x *PluginStatus) GetCanReload() bool {
+	if x != nil {
+		return x.CanReload
+	}
+	return false
+}
+
+func (x *PluginStatus) GetCanReadLogs() bool {
+	if x != nil {
+		return x.CanReadLogs
+	}
+	return false
 }
 
 type TailPluginLogsRequest struct {
@@ -2167,7 +2183,7 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1f\n" +
 	"\vall_members\x18\x03 \x01(\bR\n" +
-	"allMembers\"\xfc\x03\n" +
+	"allMembers\"\xbf\x04\n" +
 	"\fPluginStatus\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -2190,7 +2206,10 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	"last_error\x18\x0f \x01(\tR\tlastError\x12&\n" +
 	"\x0flast_error_unix\x18\x10 \x01(\x03R\rlastErrorUnix\x12\x17\n" +
 	"\ahost_id\x18\x11 \x01(\tR\x06hostId\x12/\n" +
-	"\amembers\x18\x12 \x03(\v2\x15.dona.v1.PluginMemberR\amembers\"k\n" +
+	"\amembers\x18\x12 \x03(\v2\x15.dona.v1.PluginMemberR\amembers\x12\x1d\n" +
+	"\n" +
+	"can_reload\x18\x13 \x01(\bR\tcanReload\x12\"\n" +
+	"\rcan_read_logs\x18\x14 \x01(\bR\vcanReadLogs\"k\n" +
 	"\x15TailPluginLogsRequest\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +

@@ -67,8 +67,8 @@ type HostAdminClient interface {
 	//
 	// Durability: durable.
 	//
-	// Audit: `plugin.reload`, before the reload starts and again when the new process
-	// takes over.
+	// Audit: `plugin.reload_request` before the reload starts. Then `plugin.reload` if a
+	// new process takes over, or `plugin.reload_failure`.
 	ReloadPlugin(ctx context.Context, in *PluginRequest, opts ...grpc.CallOption) (*PluginStatus, error)
 	// Clears a plugin's backoff, quarantine or rejection and its crash history. Does not
 	// wait for it to start, or restart a running plugin.
@@ -484,8 +484,8 @@ type HostAdminServer interface {
 	//
 	// Durability: durable.
 	//
-	// Audit: `plugin.reload`, before the reload starts and again when the new process
-	// takes over.
+	// Audit: `plugin.reload_request` before the reload starts. Then `plugin.reload` if a
+	// new process takes over, or `plugin.reload_failure`.
 	ReloadPlugin(context.Context, *PluginRequest) (*PluginStatus, error)
 	// Clears a plugin's backoff, quarantine or rejection and its crash history. Does not
 	// wait for it to start, or restart a running plugin.

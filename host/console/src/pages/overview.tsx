@@ -1,8 +1,6 @@
-import { useState } from "preact/hooks";
-import type { Alert, HostStatus, ServiceSummary } from "../api.gen";
-import { Icon } from "../components/icon";
+import type { HostStatus, ServiceSummary } from "../api.gen";
 import { Search } from "../components/inputs";
-import { Ago, Badge, Card, Empty, Facts, Loaded, Notice, Page, ShowAll, Stat } from "../components/layout";
+import { Ago, Badge, Card, Empty, Facts, Loaded, Notice, Page, Stat } from "../components/layout";
 import { explanation, liveCanary, RolloutBadge, schedule, transition } from "../components/rollout-state";
 import { Split } from "../components/split";
 import { Pager, pageSize, Table } from "../components/table";
@@ -10,6 +8,7 @@ import { bytes, capitalize, count, decimal, errorRate, num, printable, sum } fro
 import { usePagedQuery, useQuery } from "../query";
 import { rolloutLink, serviceLink, useParam } from "../router";
 import { usePermissions } from "../session";
+import { Alarms } from "./overview-alarms";
 import { Headlines, useAttention } from "./overview-attention";
 import { PoolSummary } from "./overview-pool";
 
@@ -112,27 +111,6 @@ function Services({ rows, filtered }: { rows?: ServiceSummary[]; filtered: boole
         ["Quarantined", (s) => s.recent_quarantines && <Quarantines summary={s} />],
       ]}
     />
-  );
-}
-
-/** An alarm about a service is never collapsed, because its users may be affected. */
-function Alarms({ alarms }: { alarms: Alert[] }) {
-  const [expanded, setExpanded] = useState(false);
-  const shown = alarms.filter(({ service }, index) => expanded || index < 5 || service);
-  return (
-    <Card
-      title="Alarms"
-      actions={shown.length < alarms.length && <ShowAll total={alarms.length} onClick={() => setExpanded(true)} />}
-    >
-      <ul class="list alarms bad">
-        {shown.map(({ text }) => (
-          <li key={text}>
-            <Icon name="warn" />
-            <p>{printable(text)}</p>
-          </li>
-        ))}
-      </ul>
-    </Card>
   );
 }
 
