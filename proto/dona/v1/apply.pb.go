@@ -513,6 +513,7 @@ type ExportRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Service        string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	IncludeSecrets bool                   `protobuf:"varint,2,opt,name=include_secrets,json=includeSecrets,proto3" json:"include_secrets,omitempty"` // do not redact literal secrets; requires the admin role
+	MoreServices   []string               `protobuf:"bytes,3,rep,name=more_services,json=moreServices,proto3" json:"more_services,omitempty"`        // to export in the same call; at most 500
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -561,10 +562,20 @@ func (x *ExportRequest) GetIncludeSecrets() bool {
 	return false
 }
 
+func (x *ExportRequest) GetMoreServices() []string {
+	if x != nil {
+		return x.MoreServices
+	}
+	return nil
+}
+
 type ExportReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Content       string                 `protobuf:"bytes,1,opt,name=content,proto3" json:"content,omitempty"`
-	Revision      string                 `protobuf:"bytes,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Content  string                 `protobuf:"bytes,1,opt,name=content,proto3" json:"content,omitempty"`
+	Revision string                 `protobuf:"bytes,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	// For the first of more_services, in order. The list ends at about 1 MiB, before the call's
+	// deadline, or before a service whose own call would fail. Request the rest again.
+	More          []*ExportReply `protobuf:"bytes,3,rep,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -611,6 +622,13 @@ func (x *ExportReply) GetRevision() string {
 		return x.Revision
 	}
 	return ""
+}
+
+func (x *ExportReply) GetMore() []*ExportReply {
+	if x != nil {
+		return x.More
+	}
+	return nil
 }
 
 var File_dona_v1_apply_proto protoreflect.FileDescriptor
@@ -665,13 +683,15 @@ const file_dona_v1_apply_proto_rawDesc = "" +
 	"\x05after\x18\x04 \x01(\tR\x05after\x12\x16\n" +
 	"\x06impact\x18\x05 \x03(\tR\x06impact\x12-\n" +
 	"\x12excluded_endpoints\x18\x06 \x03(\tR\x11excludedEndpoints\x12,\n" +
-	"\x12moved_basis_points\x18\a \x01(\rR\x10movedBasisPoints\"R\n" +
+	"\x12moved_basis_points\x18\a \x01(\rR\x10movedBasisPoints\"w\n" +
 	"\rExportRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12'\n" +
-	"\x0finclude_secrets\x18\x02 \x01(\bR\x0eincludeSecrets\"C\n" +
+	"\x0finclude_secrets\x18\x02 \x01(\bR\x0eincludeSecrets\x12#\n" +
+	"\rmore_services\x18\x03 \x03(\tR\fmoreServices\"m\n" +
 	"\vExportReply\x12\x18\n" +
 	"\acontent\x18\x01 \x01(\tR\acontent\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\tR\brevision2\xae\x01\n" +
+	"\brevision\x18\x02 \x01(\tR\brevision\x12(\n" +
+	"\x04more\x18\x03 \x03(\v2\x14.dona.v1.ExportReplyR\x04more2\xae\x01\n" +
 	"\vDeclarative\x123\n" +
 	"\x05Apply\x12\x15.dona.v1.ApplyRequest\x1a\x13.dona.v1.ApplyReply\x122\n" +
 	"\x04Diff\x12\x15.dona.v1.ApplyRequest\x1a\x13.dona.v1.ApplyReply\x126\n" +
@@ -714,17 +734,18 @@ var file_dona_v1_apply_proto_depIdxs = []int32{
 	4,  // 5: dona.v1.ApplyReply.regions:type_name -> dona.v1.ServiceChanges
 	10, // 6: dona.v1.ApplyReply.region_effect:type_name -> dona.v1.RegionChange
 	5,  // 7: dona.v1.ServiceChanges.changes:type_name -> dona.v1.SettingChange
-	0,  // 8: dona.v1.Declarative.Apply:input_type -> dona.v1.ApplyRequest
-	0,  // 9: dona.v1.Declarative.Diff:input_type -> dona.v1.ApplyRequest
-	6,  // 10: dona.v1.Declarative.Export:input_type -> dona.v1.ExportRequest
-	2,  // 11: dona.v1.Declarative.Apply:output_type -> dona.v1.ApplyReply
-	2,  // 12: dona.v1.Declarative.Diff:output_type -> dona.v1.ApplyReply
-	7,  // 13: dona.v1.Declarative.Export:output_type -> dona.v1.ExportReply
-	11, // [11:14] is the sub-list for method output_type
-	8,  // [8:11] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	7,  // 8: dona.v1.ExportReply.more:type_name -> dona.v1.ExportReply
+	0,  // 9: dona.v1.Declarative.Apply:input_type -> dona.v1.ApplyRequest
+	0,  // 10: dona.v1.Declarative.Diff:input_type -> dona.v1.ApplyRequest
+	6,  // 11: dona.v1.Declarative.Export:input_type -> dona.v1.ExportRequest
+	2,  // 12: dona.v1.Declarative.Apply:output_type -> dona.v1.ApplyReply
+	2,  // 13: dona.v1.Declarative.Diff:output_type -> dona.v1.ApplyReply
+	7,  // 14: dona.v1.Declarative.Export:output_type -> dona.v1.ExportReply
+	12, // [12:15] is the sub-list for method output_type
+	9,  // [9:12] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_apply_proto_init() }

@@ -56,7 +56,7 @@ type DeclarativeClient interface {
 	// Returns a service's configuration as YAML, with plugin secrets redacted by default.
 	//
 	// Errors:
-	// - INVALID_ARGUMENT: the service name is invalid.
+	// - INVALID_ARGUMENT: the service name is invalid, or more_services has over 500 names.
 	// - NOT_FOUND: the service does not exist.
 	// - PERMISSION_DENIED: include_secrets is set, and the caller is not an admin.
 	//
@@ -136,7 +136,7 @@ type DeclarativeServer interface {
 	// Returns a service's configuration as YAML, with plugin secrets redacted by default.
 	//
 	// Errors:
-	// - INVALID_ARGUMENT: the service name is invalid.
+	// - INVALID_ARGUMENT: the service name is invalid, or more_services has over 500 names.
 	// - NOT_FOUND: the service does not exist.
 	// - PERMISSION_DENIED: include_secrets is set, and the caller is not an admin.
 	//

@@ -10684,6 +10684,7 @@ type AttestationRequest struct {
 	FromSeq         uint64                 `protobuf:"varint,5,opt,name=from_seq,json=fromSeq,proto3" json:"from_seq,omitempty"`                         // instead of from_unix
 	MaxEntries      uint32                 `protobuf:"varint,6,opt,name=max_entries,json=maxEntries,proto3" json:"max_entries,omitempty"`                // 0 = 20,000; continue from the report's next_seq
 	IncludeEvidence bool                   `protobuf:"varint,7,opt,name=include_evidence,json=includeEvidence,proto3" json:"include_evidence,omitempty"` // also return the evidence that the entries refer to
+	More            []*AttestationRequest  `protobuf:"bytes,8,rep,name=more,proto3" json:"more,omitempty"`                                               // to answer in the same call; at most 500, and their own more is ignored
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -10767,6 +10768,13 @@ func (x *AttestationRequest) GetIncludeEvidence() bool {
 	return false
 }
 
+func (x *AttestationRequest) GetMore() []*AttestationRequest {
+	if x != nil {
+		return x.More
+	}
+	return nil
+}
+
 type AttestationReply struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	ReportJson         []byte                 `protobuf:"bytes,1,opt,name=report_json,json=reportJson,proto3" json:"report_json,omitempty"`
@@ -10774,8 +10782,11 @@ type AttestationReply struct {
 	SignerPublicKeyPem []byte                 `protobuf:"bytes,3,opt,name=signer_public_key_pem,json=signerPublicKeyPem,proto3" json:"signer_public_key_pem,omitempty"` // SPKI; a verifier pins its own copy
 	Evidence           [][]byte               `protobuf:"bytes,4,rep,name=evidence,proto3" json:"evidence,omitempty"`                                                   // with include_evidence; entries identify each item by its SHA-256
 	Omitted            string                 `protobuf:"bytes,5,opt,name=omitted,proto3" json:"omitted,omitempty"`                                                     // which requested entries are expired or unavailable, and where they were archived
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// For the first of the request's more, in order. The list ends at about 1 MiB, before the call's
+	// deadline, or before a request whose own call would fail. Send the rest again.
+	More          []*AttestationReply `protobuf:"bytes,6,rep,name=more,proto3" json:"more,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AttestationReply) Reset() {
@@ -10841,6 +10852,13 @@ func (x *AttestationReply) GetOmitted() string {
 		return x.Omitted
 	}
 	return ""
+}
+
+func (x *AttestationReply) GetMore() []*AttestationReply {
+	if x != nil {
+		return x.More
+	}
+	return nil
 }
 
 // What callers observed of the canary and of stable during a rollout with the compare gate.
@@ -13693,7 +13711,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\"\x15\n" +
 	"\x13ListServicesRequest\"/\n" +
 	"\x11ListServicesReply\x12\x1a\n" +
-	"\bservices\x18\x01 \x03(\tR\bservices\"\xe1\x01\n" +
+	"\bservices\x18\x01 \x03(\tR\bservices\"\x92\x02\n" +
 	"\x12AttestationRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1b\n" +
 	"\tfrom_unix\x18\x02 \x01(\x03R\bfromUnix\x12\x17\n" +
@@ -13702,14 +13720,16 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\bfrom_seq\x18\x05 \x01(\x04R\afromSeq\x12\x1f\n" +
 	"\vmax_entries\x18\x06 \x01(\rR\n" +
 	"maxEntries\x12)\n" +
-	"\x10include_evidence\x18\a \x01(\bR\x0fincludeEvidence\"\xba\x01\n" +
+	"\x10include_evidence\x18\a \x01(\bR\x0fincludeEvidence\x12/\n" +
+	"\x04more\x18\b \x03(\v2\x1b.dona.v1.AttestationRequestR\x04more\"\xe9\x01\n" +
 	"\x10AttestationReply\x12\x1f\n" +
 	"\vreport_json\x18\x01 \x01(\fR\n" +
 	"reportJson\x12\x1c\n" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\x121\n" +
 	"\x15signer_public_key_pem\x18\x03 \x01(\fR\x12signerPublicKeyPem\x12\x1a\n" +
 	"\bevidence\x18\x04 \x03(\fR\bevidence\x12\x18\n" +
-	"\aomitted\x18\x05 \x01(\tR\aomitted\"\x9c\a\n" +
+	"\aomitted\x18\x05 \x01(\tR\aomitted\x12-\n" +
+	"\x04more\x18\x06 \x03(\v2\x19.dona.v1.AttestationReplyR\x04more\"\x9c\a\n" +
 	"\n" +
 	"Comparison\x12*\n" +
 	"\x03all\x18\x01 \x01(\v2\x18.dona.v1.ComparedTrafficR\x03all\x120\n" +
@@ -14241,89 +14261,91 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	109, // 120: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
 	87,  // 121: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
 	89,  // 122: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	127, // 123: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	127, // 124: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	127, // 125: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	127, // 126: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	127, // 127: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	127, // 128: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	127, // 129: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	64,  // 130: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	126, // 131: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	125, // 132: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
-	31,  // 133: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
-	127, // 134: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
-	132, // 135: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
-	4,   // 136: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	129, // 137: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	129, // 138: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	128, // 139: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	129, // 140: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	129, // 141: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	130, // 142: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	4,   // 143: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	3,   // 144: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
-	133, // 145: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
-	132, // 146: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
-	25,  // 147: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
-	135, // 148: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
-	136, // 149: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
-	26,  // 150: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
-	27,  // 151: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
-	19,  // 152: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
-	29,  // 153: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	35,  // 154: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	56,  // 155: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	110, // 156: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	32,  // 157: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	54,  // 158: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	74,  // 159: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	78,  // 160: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	45,  // 161: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	86,  // 162: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	88,  // 163: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	90,  // 164: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	92,  // 165: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	93,  // 166: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	94,  // 167: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	95,  // 168: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	95,  // 169: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	120, // 170: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	113, // 171: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	115, // 172: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	117, // 173: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	118, // 174: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	119, // 175: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	122, // 176: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	34,  // 177: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	36,  // 178: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	73,  // 179: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	111, // 180: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	33,  // 181: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	28,  // 182: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	28,  // 183: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	80,  // 184: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	28,  // 185: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	87,  // 186: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	89,  // 187: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	91,  // 188: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	28,  // 189: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	28,  // 190: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	28,  // 191: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	96,  // 192: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	96,  // 193: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	121, // 194: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	114, // 195: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	116, // 196: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	28,  // 197: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	28,  // 198: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	28,  // 199: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	123, // 200: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	177, // [177:201] is the sub-list for method output_type
-	153, // [153:177] is the sub-list for method input_type
-	153, // [153:153] is the sub-list for extension type_name
-	153, // [153:153] is the sub-list for extension extendee
-	0,   // [0:153] is the sub-list for field type_name
+	122, // 123: dona.v1.AttestationRequest.more:type_name -> dona.v1.AttestationRequest
+	123, // 124: dona.v1.AttestationReply.more:type_name -> dona.v1.AttestationReply
+	127, // 125: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	127, // 126: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	127, // 127: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	127, // 128: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	127, // 129: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	127, // 130: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	127, // 131: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	64,  // 132: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	126, // 133: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	125, // 134: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	31,  // 135: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
+	127, // 136: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
+	132, // 137: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
+	4,   // 138: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	129, // 139: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	129, // 140: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	128, // 141: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	129, // 142: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	129, // 143: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	130, // 144: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	4,   // 145: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	3,   // 146: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
+	133, // 147: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
+	132, // 148: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
+	25,  // 149: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
+	135, // 150: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
+	136, // 151: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
+	26,  // 152: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
+	27,  // 153: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
+	19,  // 154: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
+	29,  // 155: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	35,  // 156: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	56,  // 157: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	110, // 158: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	32,  // 159: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	54,  // 160: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	74,  // 161: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	78,  // 162: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	45,  // 163: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	86,  // 164: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	88,  // 165: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	90,  // 166: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	92,  // 167: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	93,  // 168: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	94,  // 169: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	95,  // 170: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	95,  // 171: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	120, // 172: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	113, // 173: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	115, // 174: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	117, // 175: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	118, // 176: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	119, // 177: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	122, // 178: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	34,  // 179: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	36,  // 180: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	73,  // 181: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	111, // 182: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	33,  // 183: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	28,  // 184: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	28,  // 185: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	80,  // 186: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	28,  // 187: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	87,  // 188: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	89,  // 189: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	91,  // 190: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	28,  // 191: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	28,  // 192: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	28,  // 193: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	96,  // 194: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	96,  // 195: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	121, // 196: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	114, // 197: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	116, // 198: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	28,  // 199: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	28,  // 200: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	28,  // 201: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	123, // 202: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	179, // [179:203] is the sub-list for method output_type
+	155, // [155:179] is the sub-list for method input_type
+	155, // [155:155] is the sub-list for extension type_name
+	155, // [155:155] is the sub-list for extension extendee
+	0,   // [0:155] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }

@@ -22,12 +22,67 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Selects the fields of a ServiceSummary. Every view has service and error.
+type SummaryView int32
+
+const (
+	SummaryView_SUMMARY_VIEW_UNSPECIFIED SummaryView = 0 // all but status and ingresses
+	// Likewise, but only the services whose rollout needs attention, has failing users or has a finding.
+	SummaryView_SUMMARY_VIEW_ATTENTION SummaryView = 1
+	SummaryView_SUMMARY_VIEW_STATUS    SummaryView = 2 // rollout and status
+	SummaryView_SUMMARY_VIEW_INGRESSES SummaryView = 3 // ingresses, and only the services that have some
+)
+
+// Enum value maps for SummaryView.
+var (
+	SummaryView_name = map[int32]string{
+		0: "SUMMARY_VIEW_UNSPECIFIED",
+		1: "SUMMARY_VIEW_ATTENTION",
+		2: "SUMMARY_VIEW_STATUS",
+		3: "SUMMARY_VIEW_INGRESSES",
+	}
+	SummaryView_value = map[string]int32{
+		"SUMMARY_VIEW_UNSPECIFIED": 0,
+		"SUMMARY_VIEW_ATTENTION":   1,
+		"SUMMARY_VIEW_STATUS":      2,
+		"SUMMARY_VIEW_INGRESSES":   3,
+	}
+)
+
+func (x SummaryView) Enum() *SummaryView {
+	p := new(SummaryView)
+	*p = x
+	return p
+}
+
+func (x SummaryView) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (SummaryView) Descriptor() protoreflect.EnumDescriptor {
+	return file_dona_v1_insights_proto_enumTypes[0].Descriptor()
+}
+
+func (SummaryView) Type() protoreflect.EnumType {
+	return &file_dona_v1_insights_proto_enumTypes[0]
+}
+
+func (x SummaryView) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use SummaryView.Descriptor instead.
+func (SummaryView) EnumDescriptor() ([]byte, []int) {
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{0}
+}
+
 type ListServiceSummariesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Query         string                 `protobuf:"bytes,1,opt,name=query,proto3" json:"query,omitempty"`                        // part of the name; case-insensitive
 	LiveOnly      bool                   `protobuf:"varint,2,opt,name=live_only,json=liveOnly,proto3" json:"live_only,omitempty"` // only services with a rollout in progress
-	PageSize      uint32                 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"` // 0 = 50
+	PageSize      uint32                 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"` // 0 = 50; with a view, as many as fit
 	PageToken     string                 `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	View          SummaryView            `protobuf:"varint,5,opt,name=view,proto3,enum=dona.v1.SummaryView" json:"view,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -90,11 +145,19 @@ func (x *ListServiceSummariesRequest) GetPageToken() string {
 	return ""
 }
 
+func (x *ListServiceSummariesRequest) GetView() SummaryView {
+	if x != nil {
+		return x.View
+	}
+	return SummaryView_SUMMARY_VIEW_UNSPECIFIED
+}
+
 type ListServiceSummariesReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Services      []*ServiceSummary      `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"`
 	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"` // empty on the last page
-	Total         uint32                 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`                                       // matching services on all pages
+	Total         uint32                 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`                                       // services that match query and live_only, on all pages
+	View          SummaryView            `protobuf:"varint,4,opt,name=view,proto3,enum=dona.v1.SummaryView" json:"view,omitempty"`                // as requested, unless the host is too old for views
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -150,6 +213,13 @@ func (x *ListServiceSummariesReply) GetTotal() uint32 {
 	return 0
 }
 
+func (x *ListServiceSummariesReply) GetView() SummaryView {
+	if x != nil {
+		return x.View
+	}
+	return SummaryView_SUMMARY_VIEW_UNSPECIFIED
+}
+
 type ServiceSummary struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Service           string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -161,6 +231,8 @@ type ServiceSummary struct {
 	Stats             []*VariantStats        `protobuf:"bytes,7,rep,name=stats,proto3" json:"stats,omitempty"`                                                  // of the 10 busiest variants
 	Error             string                 `protobuf:"bytes,8,opt,name=error,proto3" json:"error,omitempty"`                                                  // the service's records are corrupt; other fields may be missing
 	RecentQuarantines []*RecentQuarantine    `protobuf:"bytes,9,rep,name=recent_quarantines,json=recentQuarantines,proto3" json:"recent_quarantines,omitempty"` // up to 3 that began in the last 24 hours, newest first
+	Status            *BriefStatus           `protobuf:"bytes,20,opt,name=status,proto3" json:"status,omitempty"`
+	Ingresses         []*Ingress             `protobuf:"bytes,21,rep,name=ingresses,proto3" json:"ingresses,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -258,6 +330,105 @@ func (x *ServiceSummary) GetRecentQuarantines() []*RecentQuarantine {
 	return nil
 }
 
+func (x *ServiceSummary) GetStatus() *BriefStatus {
+	if x != nil {
+		return x.Status
+	}
+	return nil
+}
+
+func (x *ServiceSummary) GetIngresses() []*Ingress {
+	if x != nil {
+		return x.Ingresses
+	}
+	return nil
+}
+
+// The parts of a StatusReply that describe a service in one line.
+type BriefStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Version       uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`     // of the snapshot
+	Endpoints     uint32                 `protobuf:"varint,2,opt,name=endpoints,proto3" json:"endpoints,omitempty"` // in the snapshot
+	Flags         uint32                 `protobuf:"varint,3,opt,name=flags,proto3" json:"flags,omitempty"`         // in the snapshot
+	Weights       []*VariantWeight       `protobuf:"bytes,4,rep,name=weights,proto3" json:"weights,omitempty"`      // of the snapshot
+	Outage        string                 `protobuf:"bytes,5,opt,name=outage,proto3" json:"outage,omitempty"`        // ServiceHealth.summary during an outage, otherwise empty
+	Alarms        []string               `protobuf:"bytes,6,rep,name=alarms,proto3" json:"alarms,omitempty"`        // as in ServiceHealth
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BriefStatus) Reset() {
+	*x = BriefStatus{}
+	mi := &file_dona_v1_insights_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BriefStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BriefStatus) ProtoMessage() {}
+
+func (x *BriefStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_insights_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BriefStatus.ProtoReflect.Descriptor instead.
+func (*BriefStatus) Descriptor() ([]byte, []int) {
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *BriefStatus) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *BriefStatus) GetEndpoints() uint32 {
+	if x != nil {
+		return x.Endpoints
+	}
+	return 0
+}
+
+func (x *BriefStatus) GetFlags() uint32 {
+	if x != nil {
+		return x.Flags
+	}
+	return 0
+}
+
+func (x *BriefStatus) GetWeights() []*VariantWeight {
+	if x != nil {
+		return x.Weights
+	}
+	return nil
+}
+
+func (x *BriefStatus) GetOutage() string {
+	if x != nil {
+		return x.Outage
+	}
+	return ""
+}
+
+func (x *BriefStatus) GetAlarms() []string {
+	if x != nil {
+		return x.Alarms
+	}
+	return nil
+}
+
 // A variant that was rolled back, and is still quarantined.
 type RecentQuarantine struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -271,7 +442,7 @@ type RecentQuarantine struct {
 
 func (x *RecentQuarantine) Reset() {
 	*x = RecentQuarantine{}
-	mi := &file_dona_v1_insights_proto_msgTypes[3]
+	mi := &file_dona_v1_insights_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -283,7 +454,7 @@ func (x *RecentQuarantine) String() string {
 func (*RecentQuarantine) ProtoMessage() {}
 
 func (x *RecentQuarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[3]
+	mi := &file_dona_v1_insights_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -296,7 +467,7 @@ func (x *RecentQuarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecentQuarantine.ProtoReflect.Descriptor instead.
 func (*RecentQuarantine) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{3}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RecentQuarantine) GetVariant() string {
@@ -336,7 +507,7 @@ type ListRolloutsRequest struct {
 
 func (x *ListRolloutsRequest) Reset() {
 	*x = ListRolloutsRequest{}
-	mi := &file_dona_v1_insights_proto_msgTypes[4]
+	mi := &file_dona_v1_insights_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -348,7 +519,7 @@ func (x *ListRolloutsRequest) String() string {
 func (*ListRolloutsRequest) ProtoMessage() {}
 
 func (x *ListRolloutsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[4]
+	mi := &file_dona_v1_insights_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -361,7 +532,7 @@ func (x *ListRolloutsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRolloutsRequest.ProtoReflect.Descriptor instead.
 func (*ListRolloutsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{4}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ListRolloutsRequest) GetService() string {
@@ -380,7 +551,7 @@ type ListRolloutsReply struct {
 
 func (x *ListRolloutsReply) Reset() {
 	*x = ListRolloutsReply{}
-	mi := &file_dona_v1_insights_proto_msgTypes[5]
+	mi := &file_dona_v1_insights_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -392,7 +563,7 @@ func (x *ListRolloutsReply) String() string {
 func (*ListRolloutsReply) ProtoMessage() {}
 
 func (x *ListRolloutsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[5]
+	mi := &file_dona_v1_insights_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -405,7 +576,7 @@ func (x *ListRolloutsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRolloutsReply.ProtoReflect.Descriptor instead.
 func (*ListRolloutsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{5}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListRolloutsReply) GetRollouts() []*RolloutDetail {
@@ -425,7 +596,7 @@ type GetRolloutRequest struct {
 
 func (x *GetRolloutRequest) Reset() {
 	*x = GetRolloutRequest{}
-	mi := &file_dona_v1_insights_proto_msgTypes[6]
+	mi := &file_dona_v1_insights_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -437,7 +608,7 @@ func (x *GetRolloutRequest) String() string {
 func (*GetRolloutRequest) ProtoMessage() {}
 
 func (x *GetRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[6]
+	mi := &file_dona_v1_insights_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -450,7 +621,7 @@ func (x *GetRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRolloutRequest.ProtoReflect.Descriptor instead.
 func (*GetRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{6}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetRolloutRequest) GetService() string {
@@ -489,7 +660,7 @@ type RolloutDetail struct {
 
 func (x *RolloutDetail) Reset() {
 	*x = RolloutDetail{}
-	mi := &file_dona_v1_insights_proto_msgTypes[7]
+	mi := &file_dona_v1_insights_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -501,7 +672,7 @@ func (x *RolloutDetail) String() string {
 func (*RolloutDetail) ProtoMessage() {}
 
 func (x *RolloutDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[7]
+	mi := &file_dona_v1_insights_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -514,7 +685,7 @@ func (x *RolloutDetail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutDetail.ProtoReflect.Descriptor instead.
 func (*RolloutDetail) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{7}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RolloutDetail) GetStatus() *RolloutStatus {
@@ -616,7 +787,7 @@ type TrafficAfterPromotion struct {
 
 func (x *TrafficAfterPromotion) Reset() {
 	*x = TrafficAfterPromotion{}
-	mi := &file_dona_v1_insights_proto_msgTypes[8]
+	mi := &file_dona_v1_insights_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -628,7 +799,7 @@ func (x *TrafficAfterPromotion) String() string {
 func (*TrafficAfterPromotion) ProtoMessage() {}
 
 func (x *TrafficAfterPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[8]
+	mi := &file_dona_v1_insights_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -641,7 +812,7 @@ func (x *TrafficAfterPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficAfterPromotion.ProtoReflect.Descriptor instead.
 func (*TrafficAfterPromotion) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{8}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TrafficAfterPromotion) GetPromotedUnixMs() int64 {
@@ -711,7 +882,7 @@ type RolloutPoint struct {
 
 func (x *RolloutPoint) Reset() {
 	*x = RolloutPoint{}
-	mi := &file_dona_v1_insights_proto_msgTypes[9]
+	mi := &file_dona_v1_insights_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -723,7 +894,7 @@ func (x *RolloutPoint) String() string {
 func (*RolloutPoint) ProtoMessage() {}
 
 func (x *RolloutPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[9]
+	mi := &file_dona_v1_insights_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -736,7 +907,7 @@ func (x *RolloutPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutPoint.ProtoReflect.Descriptor instead.
 func (*RolloutPoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{9}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RolloutPoint) GetUnixMs() int64 {
@@ -777,7 +948,7 @@ type ListAuditEntriesRequest struct {
 
 func (x *ListAuditEntriesRequest) Reset() {
 	*x = ListAuditEntriesRequest{}
-	mi := &file_dona_v1_insights_proto_msgTypes[10]
+	mi := &file_dona_v1_insights_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -789,7 +960,7 @@ func (x *ListAuditEntriesRequest) String() string {
 func (*ListAuditEntriesRequest) ProtoMessage() {}
 
 func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[10]
+	mi := &file_dona_v1_insights_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -802,7 +973,7 @@ func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{10}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListAuditEntriesRequest) GetService() string {
@@ -879,7 +1050,7 @@ type ListAuditEntriesReply struct {
 
 func (x *ListAuditEntriesReply) Reset() {
 	*x = ListAuditEntriesReply{}
-	mi := &file_dona_v1_insights_proto_msgTypes[11]
+	mi := &file_dona_v1_insights_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -891,7 +1062,7 @@ func (x *ListAuditEntriesReply) String() string {
 func (*ListAuditEntriesReply) ProtoMessage() {}
 
 func (x *ListAuditEntriesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[11]
+	mi := &file_dona_v1_insights_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -904,7 +1075,7 @@ func (x *ListAuditEntriesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesReply.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{11}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListAuditEntriesReply) GetEntries() []*AuditEntry {
@@ -944,7 +1115,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_dona_v1_insights_proto_msgTypes[12]
+	mi := &file_dona_v1_insights_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -956,7 +1127,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[12]
+	mi := &file_dona_v1_insights_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -969,7 +1140,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{12}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *AuditEntry) GetSeq() uint64 {
@@ -1042,7 +1213,7 @@ type AuditText struct {
 
 func (x *AuditText) Reset() {
 	*x = AuditText{}
-	mi := &file_dona_v1_insights_proto_msgTypes[13]
+	mi := &file_dona_v1_insights_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1054,7 +1225,7 @@ func (x *AuditText) String() string {
 func (*AuditText) ProtoMessage() {}
 
 func (x *AuditText) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[13]
+	mi := &file_dona_v1_insights_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1067,7 +1238,7 @@ func (x *AuditText) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditText.ProtoReflect.Descriptor instead.
 func (*AuditText) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{13}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AuditText) GetTitle() string {
@@ -1115,7 +1286,7 @@ type AuditFact struct {
 
 func (x *AuditFact) Reset() {
 	*x = AuditFact{}
-	mi := &file_dona_v1_insights_proto_msgTypes[14]
+	mi := &file_dona_v1_insights_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1127,7 +1298,7 @@ func (x *AuditFact) String() string {
 func (*AuditFact) ProtoMessage() {}
 
 func (x *AuditFact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[14]
+	mi := &file_dona_v1_insights_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1140,7 +1311,7 @@ func (x *AuditFact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFact.ProtoReflect.Descriptor instead.
 func (*AuditFact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{14}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *AuditFact) GetName() string {
@@ -1166,7 +1337,7 @@ type AuditRow struct {
 
 func (x *AuditRow) Reset() {
 	*x = AuditRow{}
-	mi := &file_dona_v1_insights_proto_msgTypes[15]
+	mi := &file_dona_v1_insights_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1178,7 +1349,7 @@ func (x *AuditRow) String() string {
 func (*AuditRow) ProtoMessage() {}
 
 func (x *AuditRow) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[15]
+	mi := &file_dona_v1_insights_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1191,7 +1362,7 @@ func (x *AuditRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRow.ProtoReflect.Descriptor instead.
 func (*AuditRow) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{15}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *AuditRow) GetCells() []string {
@@ -1212,7 +1383,7 @@ type EvidenceRef struct {
 
 func (x *EvidenceRef) Reset() {
 	*x = EvidenceRef{}
-	mi := &file_dona_v1_insights_proto_msgTypes[16]
+	mi := &file_dona_v1_insights_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1224,7 +1395,7 @@ func (x *EvidenceRef) String() string {
 func (*EvidenceRef) ProtoMessage() {}
 
 func (x *EvidenceRef) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[16]
+	mi := &file_dona_v1_insights_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1237,7 +1408,7 @@ func (x *EvidenceRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvidenceRef.ProtoReflect.Descriptor instead.
 func (*EvidenceRef) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{16}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *EvidenceRef) GetKind() string {
@@ -1271,7 +1442,7 @@ type GetEvidenceRequest struct {
 
 func (x *GetEvidenceRequest) Reset() {
 	*x = GetEvidenceRequest{}
-	mi := &file_dona_v1_insights_proto_msgTypes[17]
+	mi := &file_dona_v1_insights_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1283,7 +1454,7 @@ func (x *GetEvidenceRequest) String() string {
 func (*GetEvidenceRequest) ProtoMessage() {}
 
 func (x *GetEvidenceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[17]
+	mi := &file_dona_v1_insights_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1296,7 +1467,7 @@ func (x *GetEvidenceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEvidenceRequest.ProtoReflect.Descriptor instead.
 func (*GetEvidenceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{17}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *GetEvidenceRequest) GetService() string {
@@ -1322,7 +1493,7 @@ type GetEvidenceReply struct {
 
 func (x *GetEvidenceReply) Reset() {
 	*x = GetEvidenceReply{}
-	mi := &file_dona_v1_insights_proto_msgTypes[18]
+	mi := &file_dona_v1_insights_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1334,7 +1505,7 @@ func (x *GetEvidenceReply) String() string {
 func (*GetEvidenceReply) ProtoMessage() {}
 
 func (x *GetEvidenceReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[18]
+	mi := &file_dona_v1_insights_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1347,7 +1518,7 @@ func (x *GetEvidenceReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEvidenceReply.ProtoReflect.Descriptor instead.
 func (*GetEvidenceReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{18}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GetEvidenceReply) GetData() []byte {
@@ -1372,7 +1543,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_dona_v1_insights_proto_msgTypes[19]
+	mi := &file_dona_v1_insights_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1384,7 +1555,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[19]
+	mi := &file_dona_v1_insights_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1397,7 +1568,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{19}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ExplainRequest) GetService() string {
@@ -1467,7 +1638,7 @@ type ExplainReply struct {
 
 func (x *ExplainReply) Reset() {
 	*x = ExplainReply{}
-	mi := &file_dona_v1_insights_proto_msgTypes[20]
+	mi := &file_dona_v1_insights_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1479,7 +1650,7 @@ func (x *ExplainReply) String() string {
 func (*ExplainReply) ProtoMessage() {}
 
 func (x *ExplainReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[20]
+	mi := &file_dona_v1_insights_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1492,7 +1663,7 @@ func (x *ExplainReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainReply.ProtoReflect.Descriptor instead.
 func (*ExplainReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{20}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ExplainReply) GetVersion() uint64 {
@@ -1576,7 +1747,7 @@ type ExplainStage struct {
 
 func (x *ExplainStage) Reset() {
 	*x = ExplainStage{}
-	mi := &file_dona_v1_insights_proto_msgTypes[21]
+	mi := &file_dona_v1_insights_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1588,7 +1759,7 @@ func (x *ExplainStage) String() string {
 func (*ExplainStage) ProtoMessage() {}
 
 func (x *ExplainStage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[21]
+	mi := &file_dona_v1_insights_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1601,7 +1772,7 @@ func (x *ExplainStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainStage.ProtoReflect.Descriptor instead.
 func (*ExplainStage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{21}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ExplainStage) GetName() string {
@@ -1638,7 +1809,7 @@ type ExplainedFlag struct {
 
 func (x *ExplainedFlag) Reset() {
 	*x = ExplainedFlag{}
-	mi := &file_dona_v1_insights_proto_msgTypes[22]
+	mi := &file_dona_v1_insights_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1650,7 +1821,7 @@ func (x *ExplainedFlag) String() string {
 func (*ExplainedFlag) ProtoMessage() {}
 
 func (x *ExplainedFlag) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[22]
+	mi := &file_dona_v1_insights_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1663,7 +1834,7 @@ func (x *ExplainedFlag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedFlag.ProtoReflect.Descriptor instead.
 func (*ExplainedFlag) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{22}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ExplainedFlag) GetFlag() string {
@@ -1705,17 +1876,19 @@ var File_dona_v1_insights_proto protoreflect.FileDescriptor
 
 const file_dona_v1_insights_proto_rawDesc = "" +
 	"\n" +
-	"\x16dona/v1/insights.proto\x12\adona.v1\x1a\x15dona/v1/control.proto\x1a\x1cgoogle/protobuf/struct.proto\"\x8c\x01\n" +
+	"\x16dona/v1/insights.proto\x12\adona.v1\x1a\x15dona/v1/control.proto\x1a\x1cgoogle/protobuf/struct.proto\"\xb6\x01\n" +
 	"\x1bListServiceSummariesRequest\x12\x14\n" +
 	"\x05query\x18\x01 \x01(\tR\x05query\x12\x1b\n" +
 	"\tlive_only\x18\x02 \x01(\bR\bliveOnly\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x04 \x01(\tR\tpageToken\"\x8e\x01\n" +
+	"page_token\x18\x04 \x01(\tR\tpageToken\x12(\n" +
+	"\x04view\x18\x05 \x01(\x0e2\x14.dona.v1.SummaryViewR\x04view\"\xb8\x01\n" +
 	"\x19ListServiceSummariesReply\x123\n" +
 	"\bservices\x18\x01 \x03(\v2\x17.dona.v1.ServiceSummaryR\bservices\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05total\x18\x03 \x01(\rR\x05total\"\xfc\x02\n" +
+	"\x05total\x18\x03 \x01(\rR\x05total\x12(\n" +
+	"\x04view\x18\x04 \x01(\x0e2\x14.dona.v1.SummaryViewR\x04view\"\xda\x03\n" +
 	"\x0eServiceSummary\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
 	"\tendpoints\x18\x02 \x01(\rR\tendpoints\x12+\n" +
@@ -1725,7 +1898,16 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"\arollout\x18\x06 \x01(\v2\x16.dona.v1.RolloutStatusR\arollout\x12+\n" +
 	"\x05stats\x18\a \x03(\v2\x15.dona.v1.VariantStatsR\x05stats\x12\x14\n" +
 	"\x05error\x18\b \x01(\tR\x05error\x12H\n" +
-	"\x12recent_quarantines\x18\t \x03(\v2\x19.dona.v1.RecentQuarantineR\x11recentQuarantines\"\x87\x01\n" +
+	"\x12recent_quarantines\x18\t \x03(\v2\x19.dona.v1.RecentQuarantineR\x11recentQuarantines\x12,\n" +
+	"\x06status\x18\x14 \x01(\v2\x14.dona.v1.BriefStatusR\x06status\x12.\n" +
+	"\tingresses\x18\x15 \x03(\v2\x10.dona.v1.IngressR\tingresses\"\xbd\x01\n" +
+	"\vBriefStatus\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x1c\n" +
+	"\tendpoints\x18\x02 \x01(\rR\tendpoints\x12\x14\n" +
+	"\x05flags\x18\x03 \x01(\rR\x05flags\x120\n" +
+	"\aweights\x18\x04 \x03(\v2\x16.dona.v1.VariantWeightR\aweights\x12\x16\n" +
+	"\x06outage\x18\x05 \x01(\tR\x06outage\x12\x16\n" +
+	"\x06alarms\x18\x06 \x03(\tR\x06alarms\"\x87\x01\n" +
 	"\x10RecentQuarantine\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x1d\n" +
 	"\n" +
@@ -1850,7 +2032,12 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"value_json\x18\x02 \x01(\tR\tvalueJson\x12\x18\n" +
 	"\avariant\x18\x03 \x01(\tR\avariant\x12'\n" +
 	"\x06reason\x18\x04 \x01(\x0e2\x0f.dona.v1.ReasonR\x06reason\x12\x16\n" +
-	"\x06detail\x18\x05 \x03(\tR\x06detail2\xd0\x03\n" +
+	"\x06detail\x18\x05 \x03(\tR\x06detail*|\n" +
+	"\vSummaryView\x12\x1c\n" +
+	"\x18SUMMARY_VIEW_UNSPECIFIED\x10\x00\x12\x1a\n" +
+	"\x16SUMMARY_VIEW_ATTENTION\x10\x01\x12\x17\n" +
+	"\x13SUMMARY_VIEW_STATUS\x10\x02\x12\x1a\n" +
+	"\x16SUMMARY_VIEW_INGRESSES\x10\x032\xd0\x03\n" +
 	"\bInsights\x12`\n" +
 	"\x14ListServiceSummaries\x12$.dona.v1.ListServiceSummariesRequest\x1a\".dona.v1.ListServiceSummariesReply\x12H\n" +
 	"\fListRollouts\x12\x1c.dona.v1.ListRolloutsRequest\x1a\x1a.dona.v1.ListRolloutsReply\x12@\n" +
@@ -1873,87 +2060,96 @@ func file_dona_v1_insights_proto_rawDescGZIP() []byte {
 	return file_dona_v1_insights_proto_rawDescData
 }
 
-var file_dona_v1_insights_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_dona_v1_insights_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_dona_v1_insights_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_dona_v1_insights_proto_goTypes = []any{
-	(*ListServiceSummariesRequest)(nil), // 0: dona.v1.ListServiceSummariesRequest
-	(*ListServiceSummariesReply)(nil),   // 1: dona.v1.ListServiceSummariesReply
-	(*ServiceSummary)(nil),              // 2: dona.v1.ServiceSummary
-	(*RecentQuarantine)(nil),            // 3: dona.v1.RecentQuarantine
-	(*ListRolloutsRequest)(nil),         // 4: dona.v1.ListRolloutsRequest
-	(*ListRolloutsReply)(nil),           // 5: dona.v1.ListRolloutsReply
-	(*GetRolloutRequest)(nil),           // 6: dona.v1.GetRolloutRequest
-	(*RolloutDetail)(nil),               // 7: dona.v1.RolloutDetail
-	(*TrafficAfterPromotion)(nil),       // 8: dona.v1.TrafficAfterPromotion
-	(*RolloutPoint)(nil),                // 9: dona.v1.RolloutPoint
-	(*ListAuditEntriesRequest)(nil),     // 10: dona.v1.ListAuditEntriesRequest
-	(*ListAuditEntriesReply)(nil),       // 11: dona.v1.ListAuditEntriesReply
-	(*AuditEntry)(nil),                  // 12: dona.v1.AuditEntry
-	(*AuditText)(nil),                   // 13: dona.v1.AuditText
-	(*AuditFact)(nil),                   // 14: dona.v1.AuditFact
-	(*AuditRow)(nil),                    // 15: dona.v1.AuditRow
-	(*EvidenceRef)(nil),                 // 16: dona.v1.EvidenceRef
-	(*GetEvidenceRequest)(nil),          // 17: dona.v1.GetEvidenceRequest
-	(*GetEvidenceReply)(nil),            // 18: dona.v1.GetEvidenceReply
-	(*ExplainRequest)(nil),              // 19: dona.v1.ExplainRequest
-	(*ExplainReply)(nil),                // 20: dona.v1.ExplainReply
-	(*ExplainStage)(nil),                // 21: dona.v1.ExplainStage
-	(*ExplainedFlag)(nil),               // 22: dona.v1.ExplainedFlag
-	nil,                                 // 23: dona.v1.AuditEntry.DetailEntry
-	(*VariantWeight)(nil),               // 24: dona.v1.VariantWeight
-	(*RolloutStatus)(nil),               // 25: dona.v1.RolloutStatus
-	(*VariantStats)(nil),                // 26: dona.v1.VariantStats
-	(*StartRolloutRequest)(nil),         // 27: dona.v1.StartRolloutRequest
-	(*Comparison)(nil),                  // 28: dona.v1.Comparison
-	(*ComparedTraffic)(nil),             // 29: dona.v1.ComparedTraffic
-	(*structpb.Struct)(nil),             // 30: google.protobuf.Struct
-	(*Endpoint)(nil),                    // 31: dona.v1.Endpoint
-	(Reason)(0),                         // 32: dona.v1.Reason
+	(SummaryView)(0),                    // 0: dona.v1.SummaryView
+	(*ListServiceSummariesRequest)(nil), // 1: dona.v1.ListServiceSummariesRequest
+	(*ListServiceSummariesReply)(nil),   // 2: dona.v1.ListServiceSummariesReply
+	(*ServiceSummary)(nil),              // 3: dona.v1.ServiceSummary
+	(*BriefStatus)(nil),                 // 4: dona.v1.BriefStatus
+	(*RecentQuarantine)(nil),            // 5: dona.v1.RecentQuarantine
+	(*ListRolloutsRequest)(nil),         // 6: dona.v1.ListRolloutsRequest
+	(*ListRolloutsReply)(nil),           // 7: dona.v1.ListRolloutsReply
+	(*GetRolloutRequest)(nil),           // 8: dona.v1.GetRolloutRequest
+	(*RolloutDetail)(nil),               // 9: dona.v1.RolloutDetail
+	(*TrafficAfterPromotion)(nil),       // 10: dona.v1.TrafficAfterPromotion
+	(*RolloutPoint)(nil),                // 11: dona.v1.RolloutPoint
+	(*ListAuditEntriesRequest)(nil),     // 12: dona.v1.ListAuditEntriesRequest
+	(*ListAuditEntriesReply)(nil),       // 13: dona.v1.ListAuditEntriesReply
+	(*AuditEntry)(nil),                  // 14: dona.v1.AuditEntry
+	(*AuditText)(nil),                   // 15: dona.v1.AuditText
+	(*AuditFact)(nil),                   // 16: dona.v1.AuditFact
+	(*AuditRow)(nil),                    // 17: dona.v1.AuditRow
+	(*EvidenceRef)(nil),                 // 18: dona.v1.EvidenceRef
+	(*GetEvidenceRequest)(nil),          // 19: dona.v1.GetEvidenceRequest
+	(*GetEvidenceReply)(nil),            // 20: dona.v1.GetEvidenceReply
+	(*ExplainRequest)(nil),              // 21: dona.v1.ExplainRequest
+	(*ExplainReply)(nil),                // 22: dona.v1.ExplainReply
+	(*ExplainStage)(nil),                // 23: dona.v1.ExplainStage
+	(*ExplainedFlag)(nil),               // 24: dona.v1.ExplainedFlag
+	nil,                                 // 25: dona.v1.AuditEntry.DetailEntry
+	(*VariantWeight)(nil),               // 26: dona.v1.VariantWeight
+	(*RolloutStatus)(nil),               // 27: dona.v1.RolloutStatus
+	(*VariantStats)(nil),                // 28: dona.v1.VariantStats
+	(*Ingress)(nil),                     // 29: dona.v1.Ingress
+	(*StartRolloutRequest)(nil),         // 30: dona.v1.StartRolloutRequest
+	(*Comparison)(nil),                  // 31: dona.v1.Comparison
+	(*ComparedTraffic)(nil),             // 32: dona.v1.ComparedTraffic
+	(*structpb.Struct)(nil),             // 33: google.protobuf.Struct
+	(*Endpoint)(nil),                    // 34: dona.v1.Endpoint
+	(Reason)(0),                         // 35: dona.v1.Reason
 }
 var file_dona_v1_insights_proto_depIdxs = []int32{
-	2,  // 0: dona.v1.ListServiceSummariesReply.services:type_name -> dona.v1.ServiceSummary
-	24, // 1: dona.v1.ServiceSummary.weights:type_name -> dona.v1.VariantWeight
-	25, // 2: dona.v1.ServiceSummary.rollout:type_name -> dona.v1.RolloutStatus
-	26, // 3: dona.v1.ServiceSummary.stats:type_name -> dona.v1.VariantStats
-	3,  // 4: dona.v1.ServiceSummary.recent_quarantines:type_name -> dona.v1.RecentQuarantine
-	7,  // 5: dona.v1.ListRolloutsReply.rollouts:type_name -> dona.v1.RolloutDetail
-	25, // 6: dona.v1.RolloutDetail.status:type_name -> dona.v1.RolloutStatus
-	27, // 7: dona.v1.RolloutDetail.spec:type_name -> dona.v1.StartRolloutRequest
-	9,  // 8: dona.v1.RolloutDetail.points:type_name -> dona.v1.RolloutPoint
-	28, // 9: dona.v1.RolloutDetail.comparison:type_name -> dona.v1.Comparison
-	8,  // 10: dona.v1.RolloutDetail.traffic_after_promotion:type_name -> dona.v1.TrafficAfterPromotion
-	9,  // 11: dona.v1.TrafficAfterPromotion.points:type_name -> dona.v1.RolloutPoint
-	29, // 12: dona.v1.TrafficAfterPromotion.all:type_name -> dona.v1.ComparedTraffic
-	29, // 13: dona.v1.TrafficAfterPromotion.routes:type_name -> dona.v1.ComparedTraffic
-	26, // 14: dona.v1.RolloutPoint.canary:type_name -> dona.v1.VariantStats
-	26, // 15: dona.v1.RolloutPoint.stable:type_name -> dona.v1.VariantStats
-	12, // 16: dona.v1.ListAuditEntriesReply.entries:type_name -> dona.v1.AuditEntry
-	23, // 17: dona.v1.AuditEntry.detail:type_name -> dona.v1.AuditEntry.DetailEntry
-	16, // 18: dona.v1.AuditEntry.evidence:type_name -> dona.v1.EvidenceRef
-	13, // 19: dona.v1.AuditEntry.text:type_name -> dona.v1.AuditText
-	14, // 20: dona.v1.AuditText.facts:type_name -> dona.v1.AuditFact
-	15, // 21: dona.v1.AuditText.rows:type_name -> dona.v1.AuditRow
-	30, // 22: dona.v1.ExplainRequest.attributes:type_name -> google.protobuf.Struct
-	21, // 23: dona.v1.ExplainReply.stages:type_name -> dona.v1.ExplainStage
-	31, // 24: dona.v1.ExplainReply.endpoint:type_name -> dona.v1.Endpoint
-	22, // 25: dona.v1.ExplainReply.flags:type_name -> dona.v1.ExplainedFlag
-	32, // 26: dona.v1.ExplainedFlag.reason:type_name -> dona.v1.Reason
-	0,  // 27: dona.v1.Insights.ListServiceSummaries:input_type -> dona.v1.ListServiceSummariesRequest
-	4,  // 28: dona.v1.Insights.ListRollouts:input_type -> dona.v1.ListRolloutsRequest
-	6,  // 29: dona.v1.Insights.GetRollout:input_type -> dona.v1.GetRolloutRequest
-	10, // 30: dona.v1.Insights.ListAuditEntries:input_type -> dona.v1.ListAuditEntriesRequest
-	17, // 31: dona.v1.Insights.GetEvidence:input_type -> dona.v1.GetEvidenceRequest
-	19, // 32: dona.v1.Insights.Explain:input_type -> dona.v1.ExplainRequest
-	1,  // 33: dona.v1.Insights.ListServiceSummaries:output_type -> dona.v1.ListServiceSummariesReply
-	5,  // 34: dona.v1.Insights.ListRollouts:output_type -> dona.v1.ListRolloutsReply
-	7,  // 35: dona.v1.Insights.GetRollout:output_type -> dona.v1.RolloutDetail
-	11, // 36: dona.v1.Insights.ListAuditEntries:output_type -> dona.v1.ListAuditEntriesReply
-	18, // 37: dona.v1.Insights.GetEvidence:output_type -> dona.v1.GetEvidenceReply
-	20, // 38: dona.v1.Insights.Explain:output_type -> dona.v1.ExplainReply
-	33, // [33:39] is the sub-list for method output_type
-	27, // [27:33] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	0,  // 0: dona.v1.ListServiceSummariesRequest.view:type_name -> dona.v1.SummaryView
+	3,  // 1: dona.v1.ListServiceSummariesReply.services:type_name -> dona.v1.ServiceSummary
+	0,  // 2: dona.v1.ListServiceSummariesReply.view:type_name -> dona.v1.SummaryView
+	26, // 3: dona.v1.ServiceSummary.weights:type_name -> dona.v1.VariantWeight
+	27, // 4: dona.v1.ServiceSummary.rollout:type_name -> dona.v1.RolloutStatus
+	28, // 5: dona.v1.ServiceSummary.stats:type_name -> dona.v1.VariantStats
+	5,  // 6: dona.v1.ServiceSummary.recent_quarantines:type_name -> dona.v1.RecentQuarantine
+	4,  // 7: dona.v1.ServiceSummary.status:type_name -> dona.v1.BriefStatus
+	29, // 8: dona.v1.ServiceSummary.ingresses:type_name -> dona.v1.Ingress
+	26, // 9: dona.v1.BriefStatus.weights:type_name -> dona.v1.VariantWeight
+	9,  // 10: dona.v1.ListRolloutsReply.rollouts:type_name -> dona.v1.RolloutDetail
+	27, // 11: dona.v1.RolloutDetail.status:type_name -> dona.v1.RolloutStatus
+	30, // 12: dona.v1.RolloutDetail.spec:type_name -> dona.v1.StartRolloutRequest
+	11, // 13: dona.v1.RolloutDetail.points:type_name -> dona.v1.RolloutPoint
+	31, // 14: dona.v1.RolloutDetail.comparison:type_name -> dona.v1.Comparison
+	10, // 15: dona.v1.RolloutDetail.traffic_after_promotion:type_name -> dona.v1.TrafficAfterPromotion
+	11, // 16: dona.v1.TrafficAfterPromotion.points:type_name -> dona.v1.RolloutPoint
+	32, // 17: dona.v1.TrafficAfterPromotion.all:type_name -> dona.v1.ComparedTraffic
+	32, // 18: dona.v1.TrafficAfterPromotion.routes:type_name -> dona.v1.ComparedTraffic
+	28, // 19: dona.v1.RolloutPoint.canary:type_name -> dona.v1.VariantStats
+	28, // 20: dona.v1.RolloutPoint.stable:type_name -> dona.v1.VariantStats
+	14, // 21: dona.v1.ListAuditEntriesReply.entries:type_name -> dona.v1.AuditEntry
+	25, // 22: dona.v1.AuditEntry.detail:type_name -> dona.v1.AuditEntry.DetailEntry
+	18, // 23: dona.v1.AuditEntry.evidence:type_name -> dona.v1.EvidenceRef
+	15, // 24: dona.v1.AuditEntry.text:type_name -> dona.v1.AuditText
+	16, // 25: dona.v1.AuditText.facts:type_name -> dona.v1.AuditFact
+	17, // 26: dona.v1.AuditText.rows:type_name -> dona.v1.AuditRow
+	33, // 27: dona.v1.ExplainRequest.attributes:type_name -> google.protobuf.Struct
+	23, // 28: dona.v1.ExplainReply.stages:type_name -> dona.v1.ExplainStage
+	34, // 29: dona.v1.ExplainReply.endpoint:type_name -> dona.v1.Endpoint
+	24, // 30: dona.v1.ExplainReply.flags:type_name -> dona.v1.ExplainedFlag
+	35, // 31: dona.v1.ExplainedFlag.reason:type_name -> dona.v1.Reason
+	1,  // 32: dona.v1.Insights.ListServiceSummaries:input_type -> dona.v1.ListServiceSummariesRequest
+	6,  // 33: dona.v1.Insights.ListRollouts:input_type -> dona.v1.ListRolloutsRequest
+	8,  // 34: dona.v1.Insights.GetRollout:input_type -> dona.v1.GetRolloutRequest
+	12, // 35: dona.v1.Insights.ListAuditEntries:input_type -> dona.v1.ListAuditEntriesRequest
+	19, // 36: dona.v1.Insights.GetEvidence:input_type -> dona.v1.GetEvidenceRequest
+	21, // 37: dona.v1.Insights.Explain:input_type -> dona.v1.ExplainRequest
+	2,  // 38: dona.v1.Insights.ListServiceSummaries:output_type -> dona.v1.ListServiceSummariesReply
+	7,  // 39: dona.v1.Insights.ListRollouts:output_type -> dona.v1.ListRolloutsReply
+	9,  // 40: dona.v1.Insights.GetRollout:output_type -> dona.v1.RolloutDetail
+	13, // 41: dona.v1.Insights.ListAuditEntries:output_type -> dona.v1.ListAuditEntriesReply
+	20, // 42: dona.v1.Insights.GetEvidence:output_type -> dona.v1.GetEvidenceReply
+	22, // 43: dona.v1.Insights.Explain:output_type -> dona.v1.ExplainReply
+	38, // [38:44] is the sub-list for method output_type
+	32, // [32:38] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_insights_proto_init() }
@@ -1967,13 +2163,14 @@ func file_dona_v1_insights_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_insights_proto_rawDesc), len(file_dona_v1_insights_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   24,
+			NumEnums:      1,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_dona_v1_insights_proto_goTypes,
 		DependencyIndexes: file_dona_v1_insights_proto_depIdxs,
+		EnumInfos:         file_dona_v1_insights_proto_enumTypes,
 		MessageInfos:      file_dona_v1_insights_proto_msgTypes,
 	}.Build()
 	File_dona_v1_insights_proto = out.File

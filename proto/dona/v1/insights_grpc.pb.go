@@ -34,9 +34,11 @@ const (
 // Read-only views for the web console and other dashboards.
 type InsightsClient interface {
 	// Lists the services that the caller may see, by name, with their newest rollout.
+	// A page also ends at about 1 MiB or before the call's deadline, so a short or empty page may
+	// not be the last.
 	//
 	// Errors:
-	// - INVALID_ARGUMENT: page_size exceeds 200, or page_token is invalid.
+	// - INVALID_ARGUMENT: page_size exceeds 1,000, or page_token or view is invalid.
 	//
 	// Durability: read-only.
 	//
@@ -174,9 +176,11 @@ func (c *insightsClient) Explain(ctx context.Context, in *ExplainRequest, opts .
 // Read-only views for the web console and other dashboards.
 type InsightsServer interface {
 	// Lists the services that the caller may see, by name, with their newest rollout.
+	// A page also ends at about 1 MiB or before the call's deadline, so a short or empty page may
+	// not be the last.
 	//
 	// Errors:
-	// - INVALID_ARGUMENT: page_size exceeds 200, or page_token is invalid.
+	// - INVALID_ARGUMENT: page_size exceeds 1,000, or page_token or view is invalid.
 	//
 	// Durability: read-only.
 	//

@@ -550,9 +550,11 @@ func (x *SyncedVariant) GetImage() string {
 }
 
 type ListSyncedEndpointsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Source        string                 `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
-	Service       string                 `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Source  string                 `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	Service string                 `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
+	// With service: further ones to list in the same call; at most 500.
+	MoreServices  []string `protobuf:"bytes,3,rep,name=more_services,json=moreServices,proto3" json:"more_services,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -601,11 +603,21 @@ func (x *ListSyncedEndpointsRequest) GetService() string {
 	return ""
 }
 
+func (x *ListSyncedEndpointsRequest) GetMoreServices() []string {
+	if x != nil {
+		return x.MoreServices
+	}
+	return nil
+}
+
 type ListSyncedEndpointsReply struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Services []string               `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"`
 	// An endpoint whose record is corrupt or was overwritten has only its ID.
-	Endpoints     []*SyncedEndpoint `protobuf:"bytes,2,rep,name=endpoints,proto3" json:"endpoints,omitempty"`
+	Endpoints []*SyncedEndpoint `protobuf:"bytes,2,rep,name=endpoints,proto3" json:"endpoints,omitempty"`
+	// For the first of more_services, in order. The list ends at about 1 MiB, before the call's
+	// deadline, or before a service whose own call would fail. Request the rest again.
+	More          []*ListSyncedEndpointsReply `protobuf:"bytes,3,rep,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -650,6 +662,13 @@ func (x *ListSyncedEndpointsReply) GetServices() []string {
 func (x *ListSyncedEndpointsReply) GetEndpoints() []*SyncedEndpoint {
 	if x != nil {
 		return x.Endpoints
+	}
+	return nil
+}
+
+func (x *ListSyncedEndpointsReply) GetMore() []*ListSyncedEndpointsReply {
+	if x != nil {
+		return x.More
 	}
 	return nil
 }
@@ -701,13 +720,15 @@ const file_dona_v1_sync_proto_rawDesc = "" +
 	"\x04skip\x18\x04 \x01(\bR\x04skip\"9\n" +
 	"\rSyncedVariant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05image\x18\x02 \x01(\tR\x05image\"N\n" +
+	"\x05image\x18\x02 \x01(\tR\x05image\"s\n" +
 	"\x1aListSyncedEndpointsRequest\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x18\n" +
-	"\aservice\x18\x02 \x01(\tR\aservice\"m\n" +
+	"\aservice\x18\x02 \x01(\tR\aservice\x12#\n" +
+	"\rmore_services\x18\x03 \x03(\tR\fmoreServices\"\xa4\x01\n" +
 	"\x18ListSyncedEndpointsReply\x12\x1a\n" +
 	"\bservices\x18\x01 \x03(\tR\bservices\x125\n" +
-	"\tendpoints\x18\x02 \x03(\v2\x17.dona.v1.SyncedEndpointR\tendpoints2\x80\x02\n" +
+	"\tendpoints\x18\x02 \x03(\v2\x17.dona.v1.SyncedEndpointR\tendpoints\x125\n" +
+	"\x04more\x18\x03 \x03(\v2!.dona.v1.ListSyncedEndpointsReplyR\x04more2\x80\x02\n" +
 	"\fEndpointSync\x12K\n" +
 	"\rSyncEndpoints\x12\x1d.dona.v1.SyncEndpointsRequest\x1a\x1b.dona.v1.SyncEndpointsReply\x12]\n" +
 	"\x13ListSyncedEndpoints\x12#.dona.v1.ListSyncedEndpointsRequest\x1a!.dona.v1.ListSyncedEndpointsReply\x12D\n" +
@@ -744,17 +765,18 @@ var file_dona_v1_sync_proto_depIdxs = []int32{
 	5, // 2: dona.v1.SyncVariantsRequest.canary:type_name -> dona.v1.SyncedVariant
 	4, // 3: dona.v1.SyncVariantsRequest.control:type_name -> dona.v1.CanaryControl
 	0, // 4: dona.v1.ListSyncedEndpointsReply.endpoints:type_name -> dona.v1.SyncedEndpoint
-	1, // 5: dona.v1.EndpointSync.SyncEndpoints:input_type -> dona.v1.SyncEndpointsRequest
-	6, // 6: dona.v1.EndpointSync.ListSyncedEndpoints:input_type -> dona.v1.ListSyncedEndpointsRequest
-	3, // 7: dona.v1.EndpointSync.SyncVariants:input_type -> dona.v1.SyncVariantsRequest
-	2, // 8: dona.v1.EndpointSync.SyncEndpoints:output_type -> dona.v1.SyncEndpointsReply
-	7, // 9: dona.v1.EndpointSync.ListSyncedEndpoints:output_type -> dona.v1.ListSyncedEndpointsReply
-	8, // 10: dona.v1.EndpointSync.SyncVariants:output_type -> dona.v1.VariantStatus
-	8, // [8:11] is the sub-list for method output_type
-	5, // [5:8] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	7, // 5: dona.v1.ListSyncedEndpointsReply.more:type_name -> dona.v1.ListSyncedEndpointsReply
+	1, // 6: dona.v1.EndpointSync.SyncEndpoints:input_type -> dona.v1.SyncEndpointsRequest
+	6, // 7: dona.v1.EndpointSync.ListSyncedEndpoints:input_type -> dona.v1.ListSyncedEndpointsRequest
+	3, // 8: dona.v1.EndpointSync.SyncVariants:input_type -> dona.v1.SyncVariantsRequest
+	2, // 9: dona.v1.EndpointSync.SyncEndpoints:output_type -> dona.v1.SyncEndpointsReply
+	7, // 10: dona.v1.EndpointSync.ListSyncedEndpoints:output_type -> dona.v1.ListSyncedEndpointsReply
+	8, // 11: dona.v1.EndpointSync.SyncVariants:output_type -> dona.v1.VariantStatus
+	9, // [9:12] is the sub-list for method output_type
+	6, // [6:9] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_sync_proto_init() }

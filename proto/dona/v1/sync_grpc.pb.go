@@ -49,7 +49,7 @@ type EndpointSyncClient interface {
 	// which it has endpoints.
 	//
 	// Errors:
-	// - INVALID_ARGUMENT: source or service is invalid.
+	// - INVALID_ARGUMENT: source or service is invalid, or more_services has over 500 names.
 	// - PERMISSION_DENIED: source is not the controller's own name.
 	//
 	// Durability: read-only.
@@ -136,7 +136,7 @@ type EndpointSyncServer interface {
 	// which it has endpoints.
 	//
 	// Errors:
-	// - INVALID_ARGUMENT: source or service is invalid.
+	// - INVALID_ARGUMENT: source or service is invalid, or more_services has over 500 names.
 	// - PERMISSION_DENIED: source is not the controller's own name.
 	//
 	// Durability: read-only.
