@@ -14,7 +14,7 @@ import (
 // TestPoolGuides runs the proxy pool guides with a site and proxies on loopback. It adds
 // only the settings that the guides prescribe for such addresses.
 func TestPoolGuides(t *testing.T) {
-	for _, name := range []string{"proxy-list", "proxy-pools", "gateway"} {
+	for _, name := range []string{"serve", "production", "gateway"} {
 		t.Run(name, func(t *testing.T) {
 			s := newSandbox(t, "tinyproxy", "curl", "openssl")
 			site := systest.Serve(s, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "Example Domain") })
@@ -28,22 +28,9 @@ func TestPoolGuides(t *testing.T) {
 			)
 			s.Write("proxies.txt", s.vendorProxy()+s.vendorProxy())
 			s.Write("pool.yaml", loopback.Replace(s.CodeBlock("docs/pools/production.md", "yaml")))
-			s.RunBlocks(name, loopback.Replace(s.Page("docs/guides/"+name+".md")))
+			s.RunBlocks(name, loopback.Replace(s.Page("docs/pools/"+name+".md")))
 		})
 	}
-}
-
-func TestReadmePool(t *testing.T) {
-	s := newSandbox(t, "tinyproxy", "curl", "script", "stty")
-	site := systest.Serve(s, func(http.ResponseWriter, *http.Request) {})
-	loopback := strings.NewReplacer(
-		"https://example.com", "http://"+site,
-		"serve proxies.txt", "serve proxies.txt --allow-private --listen 127.0.0.1:3128",
-		"pool.log; do", "pool.log && grep -q '2 available' pool.log; do", // the second check may end after the requests
-	)
-	s.Write("proxies.txt", s.vendorProxy()+s.vendorProxy())
-	const stop = "\n```sh\nkill $(jobs -pr); wait\n```\n"
-	s.RunOnTerminal("README.md", loopback.Replace(s.Section("README.md", "Proxy pools"))+stop)
 }
 
 // vendorProxy starts a proxy and returns its line for a list. Its environment is empty,
