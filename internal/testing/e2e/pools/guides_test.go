@@ -22,6 +22,7 @@ func TestPoolGuides(t *testing.T) {
 				"https://example.com", "http://"+site,
 				"--check-url ", "--allow-private --check-url ",
 				"serve proxies.txt", "serve proxies.txt --listen 127.0.0.1:3128", // RunBlocks substitutes a free port
+				"127.0.0.1:7602", "$DONA_HTTP_LISTEN",
 				"    protocol:", "    allowAddresses: [loopback]\n    check: {probeConfig: {allow: [loopback], basic_target: '"+site+"'}}\n    protocol:",
 				"    onUnavailable:", "    targetPolicy: {allowPrivate: true, allowPorts: [1024-65535]}\n    onUnavailable:",
 				"\ngateway:\n", "\ngateway:\n  upstreams: {allow: [loopback]}\n",
