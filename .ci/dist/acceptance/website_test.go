@@ -31,7 +31,7 @@ def app(environ: dict[str, Any], start_response: Any) -> list[bytes]:
 `
 
 // sitePages describe a server that dona setup has prepared. No two of their sections have the same heading.
-var sitePages = []string{"deploy/server.md", "deploy/ship.md", "deploy/ship.md", "deploy/server.md"}
+var sitePages = []string{"deploy/server.md", "deploy/ship.md"}
 
 // guide returns the command blocks of a section of the sitePages.
 func guide(t *testing.T, heading string) []string { return guideBlocks(t, heading, "sh") }
@@ -97,6 +97,7 @@ func testWebsiteGuide(t *testing.T, n *network) {
 	m := n.newMachine(t, 5)
 	localize := strings.NewReplacer("example.com", "example.net", "example.org", "www.example.net").Replace
 	_, page, _ := strings.Cut(readFile(t, root+"/docs/deploy/server.md"), "\n## Set up the server\n")
+	page, _, _ = strings.Cut(page, "\n## Before you ship your own application\n")
 	walkthrough, err := transcript.Parse(localize(page), true)
 	check(t, err)
 	m.write(t, "/mnt/walkthrough.sh", walkthrough.Script)
