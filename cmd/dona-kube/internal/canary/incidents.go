@@ -136,6 +136,7 @@ func (w workload) incidentNotice(i incident) notice {
 }
 
 // incidentAdvice returns the commands that work in the Deployment's present state.
+// A notice, such as a fault that the old version has too, has no undo, because that would not help.
 func (w workload) incidentAdvice(i incident) string {
 	advice := w.goBackAdvice(i.version, i.goBack)
 	if len(i.accept) == 0 || w.acceptObstacle(i.version) != "" {

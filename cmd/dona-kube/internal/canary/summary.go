@@ -8,7 +8,9 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-// This file adds the host's summary of a release to messages.
+// This file adds the host's summary of a release to messages. To fit maxTextBytes, a message loses
+// evidence and the ends of warnings, but never part of a command or of the reason for a verdict or a
+// wait. It can therefore be larger, which the API server accepts.
 
 const (
 	levelNotice  = donav1.ReleaseSummary_LEVEL_NOTICE

@@ -67,14 +67,13 @@ func TestCanaryLifecycle(t *testing.T) {
 
 type lifecycle struct{ *release }
 
-// guideManifests returns the Kubernetes objects in the guide.
+// guideManifests returns the Kubernetes objects in the guide, without its alternatives for routing.
 func (s *sandbox) guideManifests() (manifests []string) {
 	text, err := os.ReadFile(repository + "/docs/deploy/kubernetes.md")
 	s.check(err)
-	for _, example := range regexp.MustCompile("(?s)```yaml\n(apiVersion:.*?)```").FindAllSubmatch(text, -1) {
-		if text := string(example[1]); !strings.Contains(text, "HTTPRoute") { // which requires CRDs
-			manifests = append(manifests, text)
-		}
+	guide, _, _ := strings.Cut(string(text), "\n## How requests reach a canary\n")
+	for _, example := range regexp.MustCompile("(?s)```yaml\n(apiVersion:.*?)```").FindAllStringSubmatch(guide, -1) {
+		manifests = append(manifests, example[1])
 	}
 	return manifests
 }

@@ -29,13 +29,11 @@ type release struct {
 	conns         [2]*grpc.ClientConn // of the admin
 }
 
-// guide returns the YAML example in the guide or the reference that starts with key.
+// guide returns the YAML example in the guide that starts with key.
 func (s *sandbox) guide(key string) string {
 	text, err := os.ReadFile(repository + "/docs/deploy/kubernetes.md")
 	s.check(err)
-	reference, err := os.ReadFile(repository + "/docs/deploy/kubernetes.md")
-	s.check(err)
-	example := regexp.MustCompile("(?s)```yaml\n(" + key + "[:/].*?)```").FindSubmatch(append(text, reference...))
+	example := regexp.MustCompile("(?s)```yaml\n(" + key + "[:/].*?)```").FindSubmatch(text)
 	if example == nil {
 		s.Fatalf("the guide has no example that starts with %s", key)
 	}
