@@ -17,7 +17,7 @@ use the [egress API](api-egress.md). Operator RPCs are also served as [HTTP/JSON
 
 ## For all calls
 
-**Authorization.** The caller's SPIFFE ID or [API token](../operations/security.md) determines its [role](../operations/security.md#roles). Each service's
+**Authorization.** The caller's SPIFFE ID or [API token](../operations/security.md#api-tokens) determines its [role](../operations/security.md#roles). Each service's
 table lists the roles allowed to call an RPC and the request field that must match the caller's
 identity. Rate limits apply per identity. With ` + "`--dev`" + `, every caller is ` + "`local:dev`" + ` and has all roles.
 
