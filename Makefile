@@ -306,6 +306,7 @@ docs: ## generate the API, CLI and settings pages in docs/reference, and the sch
 	$(GO) run ./host/api/internal/apiref
 	UPDATE_SCHEMA=1 $(GO) test -count=1 ./host/api -run '^TestApplySchema$$'
 	UPDATE_DOCS=1 $(GO) test -count=1 ./cmd/dona/internal/cli -run '^TestThePageHasEveryCommand$$'
+	UPDATE_DOCS=1 $(GO) test -count=1 ./builtin -run '^TestThePageHasEveryOption$$'
 
 SITE      := .ci/site
 SITE_DEPS := $(SITE)/node_modules/.package-lock.json

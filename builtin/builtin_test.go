@@ -100,19 +100,6 @@ func TestEveryBuiltinStarts(t *testing.T) {
 	}
 }
 
-func TestEveryBuiltinHasAPage(t *testing.T) {
-	h, err := plugins.New(plugins.Options{Builtins: builtin.All()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, s := range h.List() {
-		page := filepath.Join("..", "docs", "reference", "plugins", s.GetKind()+"-"+s.GetName()+".md")
-		if text, err := os.ReadFile(page); err != nil || !strings.Contains(string(text), "`"+s.GetName()+"`") {
-			t.Errorf("%s/%s: %v: each built-in has a page that names it", s.GetKind(), s.GetName(), err)
-		}
-	}
-}
-
 // A built-in would take precedence over a plugin that a user has named compare.
 func TestTheNameCompareIsLeftToUsers(t *testing.T) {
 	for _, p := range builtin.All() {

@@ -30,18 +30,18 @@ const maxRequirements = 16
 type Config struct {
 	URL     string          `json:"url" jsonschema:"maxLength=8192,description=URL below a configured server; may contain placeholders"`
 	Body    string          `json:"body,omitempty" jsonschema:"description=JSON text to POST; may contain placeholders. Without it the method is GET"`
-	Path    string          `json:"path,omitempty" jsonschema:"maxLength=1024,description=location of the values such as $.series[*].points[*][1]"`
+	Path    string          `json:"path,omitempty" jsonschema:"maxLength=1024,description=location of the values such as $.series[*].points[*][1]; required unless status.pass is set"`
 	Server  string          `json:"server,omitempty" jsonschema:"maxLength=128,description=name of a server in the host's configuration"`
 	Reduce  string          `json:"reduce,omitempty" jsonschema:"enum=last,enum=max,enum=min,enum=mean,enum=sum,description=combines the values under the last wildcard; skips nulls"`
 	Default *float64        `json:"default,omitempty" jsonschema:"description=value of an empty result"`
-	Require *map[string]any `json:"require,omitempty" jsonschema:"description=paths and the values they must have; otherwise the result is MISSING"`
-	Expect  any             `json:"expect,omitempty" jsonschema:"description=value or list of values at path that pass; any other is a breach"`
+	Require *map[string]any `json:"require,omitempty" jsonschema:"description=up to 16 paths and the values they must have; otherwise the result is MISSING"`
+	Expect  any             `json:"expect,omitempty" jsonschema:"description=value or list of values at path that pass; any other is a breach. Cannot be combined with reduce or default"`
 	Status  *statusCodes    `json:"status,omitempty" jsonschema:"description=HTTP status codes that decide the result"`
 }
 
 type statusCodes struct {
-	Pass   []int `json:"pass,omitempty" jsonschema:"maxItems=32,minimum=200,maximum=599"`
-	Breach []int `json:"breach,omitempty" jsonschema:"maxItems=32,minimum=200,maximum=599"`
+	Pass   []int `json:"pass,omitempty" jsonschema:"maxItems=32,minimum=200,maximum=599,description=statuses that pass with any body"`
+	Breach []int `json:"breach,omitempty" jsonschema:"maxItems=32,minimum=200,maximum=599,description=statuses that are a breach; also works together with path"`
 }
 
 // Analysis implements the plugin.

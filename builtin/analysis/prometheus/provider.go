@@ -23,14 +23,14 @@ import (
 type Config struct {
 	// AllowPartial takes answers that come with warnings, such as those of a
 	// federation that did not reach everybody.
-	AllowPartial bool `json:"allow_partial,omitempty" jsonschema:"description=accept responses that contain warnings"`
+	AllowPartial bool `json:"allow_partial,omitempty" jsonschema:"description=accept responses that contain warnings or isPartial"`
 	// Numerator is an instant query; no series counts as 0.
-	Numerator string `json:"numerator,omitempty" jsonschema:"description=instant query for the numerator of a ratio; an empty result counts as 0"`
+	Numerator string `json:"numerator,omitempty" jsonschema:"description=instant query for the numerator of a ratio; an empty result counts as 0. Requires denominator and replaces the check's query"`
 	// Denominator is an instant query; no series is MISSING.
-	Denominator string `json:"denominator,omitempty" jsonschema:"description=instant query for the denominator of a ratio; an empty result is MISSING"`
+	Denominator string `json:"denominator,omitempty" jsonschema:"description=instant query for the denominator of a ratio; an empty result is MISSING. Requires numerator"`
 	// MinDenominator is what the denominator must reach for the quotient to mean
 	// anything; whatever it is, the denominator must be above 0.
-	MinDenominator float64 `json:"min_denominator,omitempty" jsonschema:"description=a denominator below this is MISSING,minimum=0"`
+	MinDenominator float64 `json:"min_denominator,omitempty" jsonschema:"description=a denominator below this is MISSING; requires both queries,minimum=0"`
 	// AllSeries accepts several series and requires each to be within the bounds.
 	AllSeries bool `json:"all_series,omitempty" jsonschema:"description=accept several series and require each to be within the bounds"`
 	// Server selects one of the named servers in the host's configuration.

@@ -33,10 +33,10 @@ var (
 // Config is what a query's config may hold.
 type Config struct {
 	// URL is asked by POST. It is shown to all who may see the rollout.
-	URL string `json:"url" jsonschema:"maxLength=2048,description=URL below a configured server to POST to; must not contain user info or a query or fragment"`
+	URL string `json:"url" jsonschema:"maxLength=2048,description=URL below a configured server to POST to; must not contain user info or a query or fragment. Placeholders are not expanded"`
 	// Headers are the names of headers, each with the environment variable of the
 	// plugin that holds its value.
-	Headers map[string]string `json:"headers,omitempty" jsonschema:"description=map from header name to the WEBHOOK_ environment variable that contains its value"`
+	Headers map[string]string `json:"headers,omitempty" jsonschema:"description=up to 16 header names; each maps to the WEBHOOK_ variable of the plugin's env that has its value. Only an admin can set them because they go to any of the servers"`
 }
 
 // Check says what is wrong with a configuration, with the environment as it is.

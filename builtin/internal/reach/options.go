@@ -40,8 +40,8 @@ const maxHeaders = 32
 
 // Credentials are the request headers of a probe. Any of them may be a secret.
 type Credentials struct {
-	Headers     map[string]string `json:"headers,omitempty" jsonschema:"description=request headers" jsonschema_extras:"writeOnly=true"`
-	BearerToken string            `json:"bearer_token,omitempty" jsonschema:"writeOnly=true,description=token for the Authorization header"`
+	Headers     map[string]string `json:"headers,omitempty" jsonschema:"description=up to 32 request headers in printable ASCII; framing headers such as Content-Length are rejected. For gRPC they are metadata and Host sets the authority" jsonschema_extras:"writeOnly=true"`
+	BearerToken string            `json:"bearer_token,omitempty" jsonschema:"writeOnly=true,description=sent as Authorization: Bearer TOKEN"`
 }
 
 // Both HTTP and gRPC accept these names and values.

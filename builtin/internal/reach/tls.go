@@ -11,11 +11,11 @@ import (
 type TLS struct {
 	// ServerName is the name that the certificate has to be for; empty = the host of
 	// the endpoint's address.
-	ServerName string `json:"server_name,omitempty" jsonschema:"maxLength=253,description=name to verify the certificate against; defaults to the endpoint's host"`
+	ServerName string `json:"server_name,omitempty" jsonschema:"maxLength=253,description=name to verify the certificate against; defaults to the name that is connected to"`
 	// CA are PEM certificates that are trusted instead of the system's.
 	CA string `json:"ca,omitempty" jsonschema:"maxLength=32768,description=PEM CA certificates to trust instead of the system roots"`
 	// SkipVerify takes any certificate, whoever signed it and whatever its name.
-	SkipVerify bool `json:"skip_verify,omitempty" jsonschema:"description=skip verification of the certificate's issuer and name"`
+	SkipVerify bool `json:"skip_verify,omitempty" jsonschema:"description=skip verification of the certificate's issuer and name; cannot be combined with ca. The tls probe still checks its dates"`
 }
 
 // Check says what is wrong with it.

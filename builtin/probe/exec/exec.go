@@ -30,7 +30,7 @@ const cannotExecute = 126
 type Config struct {
 	reach.Ports
 	Command      string   `json:"command" jsonschema:"maxLength=63,description=name of an installed command"`
-	AllowWarning bool     `json:"allow_warning,omitempty" jsonschema:"description=treat exit code 1 as healthy"`
+	AllowWarning bool     `json:"allow_warning,omitempty" jsonschema:"description=treat exit code 1 as healthy; check_http returns it for 4xx"`
 	Allow        []string `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=address classes to allow that are denied by default"`
 }
 

@@ -37,11 +37,11 @@ const (
 type Config struct {
 	reach.Ports
 	reach.Credentials
-	Path         string     `json:"path,omitempty" jsonschema:"maxLength=1024,description=path and query; / by default"`
-	Method       string     `json:"method,omitempty" jsonschema:"enum=GET,enum=HEAD,description=GET by default"`
-	Host         string     `json:"host,omitempty" jsonschema:"maxLength=253,description=Host header; the endpoint's address by default"`
-	ExpectStatus []uint32   `json:"expect_status,omitempty" jsonschema:"minimum=200,maximum=599,description=accepted status codes; 200 to 399 by default"`
-	ExpectBody   string     `json:"expect_body,omitempty" jsonschema:"maxLength=1024,description=string that must appear in the first 64 KiB of the body"`
+	Path         string     `json:"path,omitempty" jsonschema:"maxLength=1024,description=path and query; must start with a single slash and is / by default"`
+	Method       string     `json:"method,omitempty" jsonschema:"enum=GET,enum=HEAD,description=request method; GET by default"`
+	Host         string     `json:"host,omitempty" jsonschema:"maxLength=253,description=Host header with an optional port; the endpoint's address by default"`
+	ExpectStatus []uint32   `json:"expect_status,omitempty" jsonschema:"minimum=200,maximum=599,description=up to 64 accepted status codes; 200 to 399 by default"`
+	ExpectBody   string     `json:"expect_body,omitempty" jsonschema:"maxLength=1024,description=string that must appear in the first 64 KiB of the body; requires GET"`
 	TLS          *reach.TLS `json:"tls,omitempty" jsonschema:"description=use HTTPS; an empty object selects the defaults"`
 	Allow        []string   `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=address classes to allow that are denied by default"`
 }

@@ -37,13 +37,13 @@ var unreachable = target.Target{Addr: netip.AddrFrom4([4]byte{255, 255, 255, 255
 
 // Config is what an upstream's probe configuration may hold.
 type Config struct {
-	BasicTarget string     `json:"basic_target,omitempty" jsonschema:"maxLength=260,description=host:port that a BASIC check requests a tunnel to; defaults to a nonexistent name"`
+	BasicTarget string     `json:"basic_target,omitempty" jsonschema:"maxLength=260,description=host:port that a BASIC check requests a tunnel to; defaults to the nonexistent dodona-check.invalid:443 or to 255.255.255.255:443 for SOCKS4"`
 	ProxyTLS    *reach.TLS `json:"proxy_tls,omitempty" jsonschema:"description=TLS settings for HTTPS proxies"`
 	TLS         *reach.TLS `json:"tls,omitempty" jsonschema:"description=TLS settings for https:// targets"`
-	Allow       []string   `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=address classes to allow that are denied by default; applies to proxies and targets"`
+	Allow       []string   `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=address classes to allow that are denied by default; applies to proxies and to targets that are IP addresses or are resolved for SOCKS4"`
 
-	ProxyTimeoutMs uint32 `json:"proxy_timeout_ms,omitempty" jsonschema:"maximum=60000,description=timeout for each of dial and handshake; defaults to a gateway's 5 s and 10 s"`
-	ExpectBody     string `json:"expect_body,omitempty" jsonschema:"maxLength=1024,description=text that the response to a TARGET check must contain in its first 64 KiB"`
+	ProxyTimeoutMs uint32 `json:"proxy_timeout_ms,omitempty" jsonschema:"maximum=60000,description=timeout for each of dial and handshake; defaults to a gateway's 5 s and 10 s. Match the limits of your gateways"`
+	ExpectBody     string `json:"expect_body,omitempty" jsonschema:"maxLength=1024,description=text that the response to a TARGET check must contain in its first 64 KiB; a target's expectBody sets it"`
 }
 
 // Check says what is wrong with a configuration that the schema cannot see.

@@ -25,10 +25,10 @@ const Name = "tcp"
 type Config struct {
 	reach.Ports
 	Send      string   `json:"send,omitempty" jsonschema:"maxLength=4096,writeOnly=true,description=data to send after connecting"`
-	SendHex   string   `json:"send_hex,omitempty" jsonschema:"maxLength=8192,writeOnly=true,description=send as hexadecimal bytes"`
-	Password  string   `json:"password,omitempty" jsonschema:"maxLength=4096,writeOnly=true,description=replaces {{password}} in send"`
+	SendHex   string   `json:"send_hex,omitempty" jsonschema:"maxLength=8192,writeOnly=true,description=instead of send: hexadecimal bytes with optional spaces"`
+	Password  string   `json:"password,omitempty" jsonschema:"maxLength=4096,writeOnly=true,description=replaces the first {{password}} in send"`
 	Expect    string   `json:"expect,omitempty" jsonschema:"maxLength=4096,description=string that must appear in the first 64 KiB of the response"`
-	ExpectHex string   `json:"expect_hex,omitempty" jsonschema:"maxLength=8192,description=expect as hexadecimal bytes"`
+	ExpectHex string   `json:"expect_hex,omitempty" jsonschema:"maxLength=8192,description=instead of expect: hexadecimal bytes with optional spaces"`
 	Allow     []string `json:"allow,omitempty" jsonschema:"enum=loopback,enum=link-local,enum=metadata,description=address classes to allow that are denied by default"`
 }
 

@@ -20,12 +20,12 @@ const Name = "consistent-hash"
 type Config struct {
 	// Source is what requests are told apart by; empty is the unit. Services know
 	// unit and attribute, routings all.
-	Source string `json:"source,omitempty" jsonschema:"enum=unit,enum=attribute,enum=header,enum=client_ip,enum=client_id,enum=target_host,default=unit,description=request property to hash"`
+	Source string `json:"source,omitempty" jsonschema:"enum=unit,enum=attribute,enum=header,enum=client_ip,enum=client_id,enum=target_host,default=unit,description=request property to hash; a service can use only unit and attribute"`
 	// Name is the attribute's or header's.
-	Name string `json:"name,omitempty" jsonschema:"maxLength=128,description=name of the attribute or header"`
+	Name string `json:"name,omitempty" jsonschema:"maxLength=128,description=name of the attribute or header; required for those sources and rejected for others"`
 	// MaxLoadPercent is how much of the average load, for its weight, one candidate
 	// takes before a key goes elsewhere.
-	MaxLoadPercent uint32 `json:"max_load_percent,omitempty" jsonschema:"minimum=101,maximum=10000,default=125,description=maximum in-flight calls per candidate as a percentage of the average"`
+	MaxLoadPercent uint32 `json:"max_load_percent,omitempty" jsonschema:"minimum=101,maximum=10000,default=125,description=maximum in-flight calls per candidate as a percentage of its weighted share"`
 }
 
 // sources are the words of a configuration. named ones need a name.

@@ -22,7 +22,7 @@ type Config struct {
 	// Tiers are groups in order of preference, several to a tier. A group that is in
 	// none comes after all of them, so that a new one is a reserve and not ignored.
 	// Without tiers the candidates' configured priorities decide.
-	Tiers [][]string `json:"tiers,omitempty" jsonschema:"maxItems=16,description=groups (zones or upstreams) in order of preference; the others come last"`
+	Tiers [][]string `json:"tiers,omitempty" jsonschema:"maxItems=16,description=tiers of 1 to 64 zones or upstreams in order of preference; each can appear once and the others come last"`
 }
 
 // maxGroups bounds the groups of one tier, maxName the bytes of a group's name.

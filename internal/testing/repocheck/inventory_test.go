@@ -2,7 +2,6 @@ package repocheck
 
 import (
 	"encoding/json"
-	"fmt"
 	"os"
 	"regexp"
 	"strings"
@@ -49,11 +48,15 @@ func TestDependencies(t *testing.T) {
 }
 
 func TestEveryBuiltinHasAPage(t *testing.T) {
+	pages := map[string]string{"KIND_ANALYSIS": "analyses.md", "KIND_PROBE": "probes.md", "KIND_STRATEGY": "strategies.md"}
 	for _, p := range builtin.All() {
-		kind := strings.ToLower(strings.TrimPrefix(p.Kind().String(), "KIND_"))
-		name := fmt.Sprintf("docs/reference/plugins/%s-%s.md", kind, p.Name())
-		if _, err := os.Stat(name); err != nil {
-			t.Errorf("built-in %s %s has no page: %v", kind, p.Name(), err)
+		page := "docs/plugins/" + pages[p.Kind().String()]
+		text, err := os.ReadFile(page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(string(text), "## "+p.Name()+"\n") {
+			t.Errorf("%s has no heading for the built-in %s", page, p.Name())
 		}
 	}
 }
