@@ -41,7 +41,7 @@ func checkPlan(ctx context.Context, r *run) error {
 		req := candidates(n, uint64(i+1))
 		want, err := compile(first, req)
 		if err != nil {
-			return broke("use only the request's candidates and groups, keep at least one weight above zero, and set only the algorithm's own fields; see Response validation in docs/plugins/protocol.md",
+			return broke("use only the request's candidates and groups, keep at least one weight above zero, and set only the algorithm's own fields; see Plans in docs/plugins/protocol.md",
 				"a plan for %d candidates: %v", n, short(err))
 		}
 		turned := proto.CloneOf(req)

@@ -59,12 +59,12 @@ func TestNewPluginsPass(t *testing.T) {
 	}
 }
 
-// checkAdvice tests the generated analysis, which must also be the tutorial's.
+// checkAdvice tests the generated analysis, which must also be the manual's.
 func checkAdvice(t *testing.T, dir, program string) {
-	tutorial, err := os.ReadFile(checkout + "/PLUGINS.md")
+	page, err := os.ReadFile(checkout + "/docs/plugins/write.md")
 	_, evaluate, _ := strings.Cut(program, "// evaluate returns")
-	if err != nil || evaluate == "" || !strings.Contains(string(tutorial), evaluate) {
-		t.Errorf("PLUGINS.md does not show the generated function: %v", err)
+	if err != nil || evaluate == "" || !strings.Contains(string(page), evaluate) {
+		t.Errorf("docs/plugins/write.md does not show the generated function: %v", err)
 	}
 	build := exec.Command("go", "build", "-ldflags=-s -w", "-o", "bin/plugin")
 	build.Dir = dir

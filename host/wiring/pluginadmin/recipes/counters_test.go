@@ -63,7 +63,7 @@ func (c *counters) samples() string {
 }
 
 func findInManual(t *testing.T, page, pattern string) []string {
-	text, err := os.ReadFile("../../../../docs/reference/" + page)
+	text, err := os.ReadFile("../../../../docs/" + page)
 	must(t, err)
 	found := regexp.MustCompile(pattern).FindStringSubmatch(string(text))
 	if found == nil {
@@ -74,7 +74,7 @@ func findInManual(t *testing.T, page, pattern string) []string {
 
 // rollOutCounters adds lag to the delays of the examples, as the manual says.
 func rollOutCounters(t *testing.T, server string, app *counters, lag uint32) {
-	ratio := findInManual(t, "plugins/analysis-prometheus.md", "(?s)```json\n(.*?)```")[1]
+	ratio := findInManual(t, "plugins/analyses.md", "(?s)\n## prometheus\n.*?```json\n(.*?)```")[1]
 	r := startChecks(t, "prometheus: {}", ratio, server, nil)
 	example := findInManual(t, "during-traffic.md", `--max failed=0 --query-delay failed=30s \\\n *--query 'failed=(.*)'`)
 	jobs := r

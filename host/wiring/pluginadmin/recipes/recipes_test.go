@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 }
 
 var (
-	recipeSection = regexp.MustCompile("(?s)\n## ([^\n]+)\n\n```yaml\n(.*?)```\n\n```json\n(.*?)```")
+	recipeSection = regexp.MustCompile("(?s)\n### ([^\n]+)\n\n```yaml\n(.*?)```\n\n```json\n(.*?)```")
 	origin        = regexp.MustCompile(`(url"?: "?)https?://[^/"\s]+`)
 	secretFile    = regexp.MustCompile(`secrets/([\w.-]+)`)
 )
@@ -58,11 +58,13 @@ func must(t *testing.T, err error) {
 func readRecipes(t *testing.T) map[string][2]string {
 	page, err := os.ReadFile("../../../../docs/plugins/analyses.md")
 	must(t, err)
+	_, section, _ := strings.Cut(string(page), "\n## Recipes\n")
+	section, _, _ = strings.Cut(section, "\n## ")
 	all := map[string][2]string{}
-	for _, m := range recipeSection.FindAllStringSubmatch(string(page), -1) {
+	for _, m := range recipeSection.FindAllStringSubmatch(section, -1) {
 		all[m[1]] = [2]string{m[2], m[3]}
 	}
-	if headings := strings.Count(string(page), "\n## "); headings != len(all) {
+	if headings := strings.Count(section, "\n### "); headings == 0 || headings != len(all) {
 		t.Fatalf("found %d recipes under %d headings", len(all), headings)
 	}
 	return all

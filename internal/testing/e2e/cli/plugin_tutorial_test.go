@@ -4,21 +4,33 @@ package cli
 
 import (
 	"regexp"
-	"strings"
 	"testing"
 )
 
 var replacedFile = regexp.MustCompile("(?s)Replace `([^`]+)`:\n\n```go\n(.*?)```")
 
-// TestPluginTutorial follows the first release, and then adds a plugin of each kind to its site.
+// TestPluginTutorial adds a plugin of each kind, and a script, to the site of PLUGINS.md.
 func TestPluginTutorial(t *testing.T) {
 	s := newSandbox(t, "python3", "curl", "go", "make", "script", "stty")
 	s.setenv("MAKEFLAGS=GOFLAGS= CGO_ENABLED=") // reuses the build cache
-	example, _, found := strings.Cut(s.page("PLUGINS.md"), "\nThe example ends here.")
-	if !found {
-		t.Fatal("PLUGINS.md does not mark the end of its example")
+	s.RunOnTerminal("PLUGINS.md", replacedFile.ReplaceAllString(s.page("PLUGINS.md"), "\n```sh\ncat >$1 <<'EOF'\n${2}EOF\n```"))
+}
+
+// TestPluginPages runs every shell block of the other pages about plugins.
+func TestPluginPages(t *testing.T) {
+	for _, name := range []string{"write", "install", "analyses", "probes", "strategies"} {
+		t.Run(name, func(t *testing.T) {
+			s := newSandbox(t, "python3", "curl", "make", "script", "stty")
+			page := s.page("docs/plugins/" + name + ".md")
+			switch name {
+			case "write", "install":
+				if s.command("/usr/bin/python3 -c 'import grpc, google.protobuf, cryptography'").Run() != nil {
+					t.Skip("missing tool: python3-grpcio")
+				}
+			case "analyses":
+				s.Write("smoke.sh", s.codeBlock("docs/plugins/analyses.md", "bash"))
+			}
+			s.RunOnTerminal(name, page)
+		})
 	}
-	example = replacedFile.ReplaceAllString(example, "\n```sh\ncat >$1 <<'EOF'\n${2}EOF\n```")
-	const stop = "\n```sh\nkill $(jobs -pr); wait\n```\n"
-	s.RunOnTerminal("release.md and PLUGINS.md", s.page("docs/releases/first.md")+example+stop)
 }
