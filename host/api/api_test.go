@@ -542,7 +542,7 @@ func badRows() (rows []row) {
 		unary("SetFlag: EXISTS with values", client.SetFlag, targeting(func(r *donav1.TargetingRule) { r.Operator = donav1.TargetingRule_OPERATOR_EXISTS }), invalid, "rule.targeting[0].values"),
 		unary("SetFlag: no variant", client.SetFlag, targeting(func(r *donav1.TargetingRule) { r.Variant = "" }), invalid, "rule.targeting[0].variant"),
 		unary("SetFlag: delete what is not there", client.SetFlag, &donav1.SetFlagRequest{Delete: true, Rule: &donav1.FlagRule{Service: "web", Flag: "nope"}}, codes.NotFound, "nope"),
-		unary("SetFlag: expected_version", client.SetFlag, &donav1.SetFlagRequest{ExpectedVersion: 1, Rule: &donav1.FlagRule{Service: "web", Flag: "f"}}, codes.FailedPrecondition, "expected_version"),
+		unary("SetFlag: expected_version", client.SetFlag, &donav1.SetFlagRequest{ExpectedVersion: 1, Rule: &donav1.FlagRule{Service: "web", Flag: "f"}}, codes.FailedPrecondition, "since you read it"),
 		unary("SetServicePolicy: empty", client.SetServicePolicy, &donav1.SetServicePolicyRequest{}, invalid, "service"),
 		unary("SetServicePolicy: nothing", client.SetServicePolicy, &donav1.SetServicePolicyRequest{Service: "web"}, invalid, "residency"),
 		unary("SetServicePolicy: unknown strategy", client.SetServicePolicy, &donav1.SetServicePolicyRequest{Service: "web", Strategy: "nope"}, invalid, "strategy"),

@@ -135,9 +135,9 @@ func TestEntries(t *testing.T) {
 		_, err := e.client.SetFlag(c, req)
 		return err
 	}
-	wrote("SetFlag", flag(func(*donav1.SetFlagRequest) {}), "flag.set flag=f rollout_percent=25 rollout_variant=v1")
+	wrote("SetFlag", flag(func(*donav1.SetFlagRequest) {}), "flag.set action=create flag=f rollout_percent=25 rollout_variant=v1")
 	wrote("SetFlag again", flag(func(*donav1.SetFlagRequest) {}))
-	wrote("SetFlag disabled", flag(func(r *donav1.SetFlagRequest) { r.Rule.Disabled = true }), "flag.set disabled=true flag=f rollout_percent=25 rollout_variant=v1")
+	wrote("SetFlag disabled", flag(func(r *donav1.SetFlagRequest) { r.Rule.Disabled = true }), "flag.set action=update changed=disabled disabled=true flag=f rollout_percent=25 rollout_variant=v1")
 	wrote("SetFlag delete", flag(func(r *donav1.SetFlagRequest) { r.Delete = true }), "flag.delete flag=f")
 
 	policy := func(req *donav1.SetServicePolicyRequest) error {

@@ -98,6 +98,13 @@ func (s *flagsServer) DeleteFlagHistory(ctx context.Context, req *donav1.DeleteF
 	return &donav1.Empty{}, s.c.Plane.Flags.DeleteHistory(ctx, actor(ctx), req)
 }
 
+func (s *flagsServer) PasteIntoRule(_ context.Context, req *donav1.PasteIntoRuleRequest) (*donav1.PasteIntoRuleReply, error) {
+	if err := refusal.Check("service", limits.Service(req.Service)); err != nil {
+		return nil, err
+	}
+	return flags.Paste(req)
+}
+
 func flagChange(c *statev1.FlagChangeRecord, notes ...string) *donav1.FlagChange {
 	if c.Action == "" {
 		notes = append(notes, "the record of this change is corrupt")

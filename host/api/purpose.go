@@ -24,6 +24,7 @@ var purposes = map[string]admission.Purpose{
 	donav1.Callers_ListMissingPods_FullMethodName:     admission.Read,
 	donav1.Access_ListApiTokens_FullMethodName:        admission.Read,
 	donav1.Evaluations_EvaluateChecks_FullMethodName:  admission.Read,
+	donav1.Flags_PasteIntoRule_FullMethodName:         admission.Read,
 	controlplanev1.PoolAdmin_GetConfig_FullMethodName: admission.Read,
 }
 

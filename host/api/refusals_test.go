@@ -67,7 +67,7 @@ func TestOrderOfRefusals(t *testing.T) {
 	for _, r := range []row{
 		unary("SetFlag: percent before version and limit", client.SetFlag, flag(func(r *donav1.SetFlagRequest) { r.Rule.RolloutPercent, r.ExpectedVersion = 101, 7 }), invalid, "rule.rollout_percent"),
 		unary("SetFlag: not there before version", client.SetFlag, flag(func(r *donav1.SetFlagRequest) { r.Delete, r.ExpectedVersion = true, 7 }), missing, "g"),
-		unary("SetFlag: version before limit", client.SetFlag, flag(func(r *donav1.SetFlagRequest) { r.ExpectedVersion = 7 }), no, "expected_version"),
+		unary("SetFlag: version before limit", client.SetFlag, flag(func(r *donav1.SetFlagRequest) { r.ExpectedVersion = 7 }), no, "since you read it"),
 		unary("SetFlag: limit", client.SetFlag, flag(func(*donav1.SetFlagRequest) {}), full, "web"),
 		unary("SetFlag: limit of services", client.SetFlag, flag(func(r *donav1.SetFlagRequest) { r.Rule.Service = "new" }), full, ""),
 		unary("SetServicePolicy: strategy before probe that is away", client.SetServicePolicy, policy("web", func(r *donav1.SetServicePolicyRequest) { r.Probe, r.Strategy = "away", "nope" }), invalid, "strategy"),

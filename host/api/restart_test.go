@@ -104,7 +104,7 @@ func TestExpectedVersion(t *testing.T) {
 		return err
 	}
 	version := func() uint64 { t.Helper(); return e.status("web").Config.Flags[0].Version }
-	refused(t, "of a flag that is not there", set(1, 1, false), codes.FailedPrecondition, "expected_version")
+	refused(t, "of a flag that is not there", set(1, 1, false), codes.FailedPrecondition, "since you read it")
 	fatal(t, set(1, 0, false))
 	first := version()
 	fatal(t, set(2, first, false))
@@ -113,8 +113,8 @@ func TestExpectedVersion(t *testing.T) {
 	}
 	before := e.written()
 	for what, v := range map[string]uint64{"the one before": first, "one less": version() - 1, "one more": version() + 1} {
-		refused(t, what, set(3, v, false), codes.FailedPrecondition, "expected_version")
-		refused(t, what+", to delete", set(3, v, true), codes.FailedPrecondition, "expected_version")
+		refused(t, what, set(3, v, false), codes.FailedPrecondition, "since you read it")
+		refused(t, what+", to delete", set(3, v, true), codes.FailedPrecondition, "since you read it")
 	}
 	fatal(t, set(2, version(), false)) // the same again
 	if e.written() != before {

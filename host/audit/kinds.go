@@ -11,7 +11,7 @@ import (
 )
 
 var (
-	flagKeys     = "flag rollout_percent rollout_variant disabled rules rules_sha256 type default_variant definition_sha256 server_only"
+	flagKeys     = "flag rollout_percent rollout_variant disabled rules rules_sha256 type default_variant definition_sha256 server_only action changed previous_percent"
 	rolloutKeys  = "id step percent from_percent requests errors missing check value bound cause verified reason config_version canary stable plugin plugin_version plugin_digest detail deferred advisory"
 	endpointKeys = "endpoint_id variant region reason"
 	regionKeys   = "region boundary networks created previous_boundary previous_networks forced reason"

@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/limits"
@@ -30,7 +32,7 @@ func (l *Log) Timeline(ctx context.Context, st store.Store, req *donav1.ListAudi
 		return nil, err
 	}
 	reply, examined, bytes := &donav1.ListAuditEntriesReply{}, 0, 0
-	matches := timelineFilter(req)
+	query := searchForm(req.Query)
 	for {
 		var lines []store.LogEntry
 		if err := st.View(ctx, func(tx store.ReadTx) (err error) {
@@ -44,13 +46,17 @@ func (l *Log) Timeline(ctx context.Context, st store.Store, req *donav1.ListAudi
 			if err := json.Unmarshal(line.Payload, e); err != nil {
 				return nil, damaged(fmt.Errorf("chain %s: entry %d cannot be parsed", req.Service, line.Seq))
 			}
-			match := matches(e)
+			match := selects(req, e)
+			if match {
+				e.Text = textOf(e)
+				match = query == "" || mentions(e, query)
+			}
 			if examined == timelineExamined || match && (len(reply.Entries) == size || bytes >= timelineBytes) {
 				reply.NextPageToken = strconv.FormatUint(line.Seq, 10)
 				return reply, nil
 			}
 			if match {
-				reply.Entries, bytes = append(reply.Entries, e), bytes+len(line.Payload)
+				reply.Entries, bytes = append(reply.Entries, e), bytes+proto.Size(e)
 			}
 			if e.Kind == "rollout.start" && e.Detail["id"] == req.RolloutId {
 				return reply, nil
@@ -67,8 +73,10 @@ func timelineStart(req *donav1.ListAuditEntriesRequest) (uint64, error) {
 		return 0, err
 	case len(req.Kinds) > timelineKinds:
 		return 0, refusal.Field("kinds", "must have at most %d items, got %d", timelineKinds, len(req.Kinds))
-	case req.FromUnixMs < 0 || req.ToUnixMs != 0 && req.ToUnixMs < req.FromUnixMs:
-		return 0, refusal.Field("from_unix_ms", "must be between 0 and to_unix_ms")
+	case req.FromUnixMs < 0:
+		return 0, refusal.Field("from_unix_ms", "must not be before 1970")
+	case req.ToUnixMs != 0 && req.ToUnixMs < req.FromUnixMs:
+		return 0, refusal.Field("from_unix_ms", "must not be after the end of the range")
 	case req.PageToken == "":
 		return math.MaxUint64, nil
 	}
@@ -93,23 +101,36 @@ func (l *Log) readBackward(tx store.ReadTx, chain string, through uint64) (lines
 	return slices.DeleteFunc(slices.Clone(lines), func(e store.LogEntry) bool { return e.Seq > through }), archived, err
 }
 
-func timelineFilter(req *donav1.ListAuditEntriesRequest) func(*donav1.AuditEntry) bool {
-	query, actor := strings.ToLower(strings.TrimSpace(req.Query)), strings.ToLower(strings.TrimSpace(req.Actor))
-	has := func(text, part string) bool { return strings.Contains(strings.ToLower(text), part) }
-	return func(e *donav1.AuditEntry) bool {
-		switch {
-		case e.TimeMs < req.FromUnixMs, req.ToUnixMs != 0 && e.TimeMs > req.ToUnixMs, !has(e.Actor, actor),
-			req.RolloutId != "" && e.Detail["id"] != req.RolloutId,
-			len(req.Kinds) > 0 && !slices.ContainsFunc(req.Kinds, func(prefix string) bool { return strings.HasPrefix(e.Kind, prefix) }):
-			return false
-		}
-		for _, value := range e.Detail {
-			if has(value, query) {
-				return true
-			}
-		}
-		return has(e.Kind, query) || has(e.Actor, query)
+// selects applies the filters of req, except for its query.
+func selects(req *donav1.ListAuditEntriesRequest, e *donav1.AuditEntry) bool {
+	inRange := e.TimeMs >= req.FromUnixMs && (req.ToUnixMs == 0 || e.TimeMs <= req.ToUnixMs)
+	ofRollout := req.RolloutId == "" || e.Detail["id"] == req.RolloutId
+	ofKind := len(req.Kinds) == 0 || slices.ContainsFunc(req.Kinds, func(prefix string) bool { return strings.HasPrefix(e.Kind, prefix) })
+	if !inRange || !ofRollout || !ofKind {
+		return false
 	}
+	return strings.Contains(searchForm(e.Actor), searchForm(req.Actor))
+}
+
+// searchForm ignores case and spacing, since text that is copied from a page has its own.
+func searchForm(text string) string {
+	return strings.ToLower(strings.Join(strings.Fields(text), " "))
+}
+
+// mentions reports whether the query is in an entry's text, in the order of the console, or in its detail.
+func mentions(e *donav1.AuditEntry, query string) bool {
+	parts := []string{e.Text.Title, e.Kind, "·", e.Actor, e.Text.Summary}
+	for _, fact := range e.Text.Facts {
+		parts = append(parts, fact.Name, fact.Value)
+	}
+	parts = append(parts, e.Text.Columns...)
+	for _, row := range e.Text.Rows {
+		parts = append(parts, row.Cells...)
+	}
+	for key, value := range e.Detail {
+		parts = append(parts, "\x00", key, value)
+	}
+	return strings.Contains(searchForm(strings.Join(parts, " ")), query)
 }
 
 // ReadEvidence returns a chain's stored evidence by its SHA-256 in hex.

@@ -97,8 +97,8 @@ func TestRevertKeepsKillSwitchAndServerOnly(t *testing.T) {
 	w.send(&donav1.SetFlagRequest{Rule: switchedOff(darkIn("DE"))})
 	w.revertFails(&revert{}, refusal.Precondition, "stays disabled")
 	w.revertFails(&revert{To: new(uint64(9))}, refusal.NotFound, "no definition after change 9")
-	w.revertFails(&revert{To: new(uint64(1)), ExpectedChange: 2}, refusal.Precondition, "is 3, not 2")
-	w.revertFails(&revert{To: new(uint64(1)), ExpectedVersion: 1 << 60}, refusal.Precondition, "read it again")
+	w.revertFails(&revert{To: new(uint64(1)), ExpectedChange: 2}, refusal.Precondition, "was changed since you read it")
+	w.revertFails(&revert{To: new(uint64(1)), ExpectedVersion: 1 << 60}, refusal.Precondition, "was changed since you read it")
 	w.revertsTo(&revert{To: new(uint64(1)), ExpectedChange: 3}, switchedOff(darkIn("CH")), "stays disabled")
 	w.revertsTo(&revert{To: new(uint64(1)), Enable: true}, darkIn("CH"), "enabled again")
 	w.revertFails(&revert{To: new(uint64(1))}, refusal.Precondition, "already has")
@@ -112,6 +112,24 @@ func TestRevertKeepsKillSwitchAndServerOnly(t *testing.T) {
 	if !w.build(nil).ServerOnly("dark") {
 		t.Error("the flag is no longer server-only")
 	}
+}
+
+func TestRevertMovesTheSwitchOnlyOnRequest(t *testing.T) {
+	type revert = donav1.RevertFlagRequest
+	first := new(uint64(1))
+	w := newWorld(t)
+	w.send(&donav1.SetFlagRequest{Rule: switchedOff(darkIn("CH"))})
+	w.send(&donav1.SetFlagRequest{Rule: darkIn("CH")})
+	w.revertFails(&revert{To: first}, refusal.Precondition, "stays enabled")
+	w.send(&donav1.SetFlagRequest{Rule: darkIn("DE")})
+	w.revertsTo(&revert{To: first}, darkIn("CH"), "stays enabled")
+	w.revertsTo(&revert{To: first, Disable: true}, switchedOff(darkIn("CH")), "now disabled")
+
+	w.send(&donav1.SetFlagRequest{Rule: darkIn("FR")})
+	w.revertsTo(&revert{}, switchedOff(darkIn("CH")), "now disabled")
+
+	w.send(&donav1.SetFlagRequest{Rule: darkIn(), Delete: true})
+	w.revertsTo(&revert{To: new(uint64(3))}, switchedOff(darkIn("DE")), "stays disabled")
 }
 
 func TestHistoryWithCorruptRecords(t *testing.T) {

@@ -1,4 +1,5 @@
 import { type Methods, methods } from "./api.gen";
+import { capitalize } from "./format";
 import { token } from "./session";
 
 export type Method = keyof Methods;
@@ -19,17 +20,32 @@ export class ApiError extends Error {
   }
 }
 
+type Violation = { field: string; description: string };
+type Status = { code: string; message: string; details?: { debug?: { fieldViolations?: Violation[] } }[] };
+
+/** Returns the label of the input that is named after a request's field, or else that field in words. */
+function fieldLabel(field: string) {
+  const name = field.replace(/\[\d+\]$/, "");
+  const scope = document.querySelector("dialog") ?? document;
+  const input = scope.querySelector<HTMLInputElement>(`[name="${CSS.escape(name)}"]`);
+  const label = input?.ariaLabel ?? input?.labels?.[0]?.firstChild?.textContent;
+  return label?.trim() || capitalize(name.replace(/[._]/g, " "));
+}
+
+/** The host's message starts with the field that it rejects, which the user knows only by its label. */
+function fromStatus({ code, message, details = [] }: Status) {
+  const [violation] = details.flatMap((detail) => detail.debug?.fieldViolations ?? []);
+  return new ApiError(code, violation ? `${fieldLabel(violation.field)} ${violation.description}` : message);
+}
+
 function parseMessage(line: string) {
   const { result, error } = JSON.parse(line);
-  if (error) throw new ApiError(error.code, error.message);
+  if (error) throw fromStatus(error);
   return result;
 }
 
 function parseError(response: Response, text: string) {
-  if (response.headers.get("Content-Type")?.startsWith("application/json")) {
-    const { code, message } = JSON.parse(text);
-    return new ApiError(code, message);
-  }
+  if (response.headers.get("Content-Type")?.startsWith("application/json")) return fromStatus(JSON.parse(text));
   return new ApiError(
     response.status >= 500 ? "unavailable" : "unknown",
     `HTTP ${response.status}: ${text.slice(0, 200)}`,

@@ -337,7 +337,7 @@ step("flips a flag without losing its rules or a concurrent edit", async () => {
   await page.getByRole("switch", { name: "banner", checked: false }).click();
   await dona("flag set web banner --default other");
   await button("Enable").click();
-  await sees("version", dialog().getByRole("alert"));
+  await sees("banner was changed since you read it", dialog().getByRole("alert"));
   await inspect();
   await confirm("Cancel");
   assert.equal((await flag()).default_variant, "other");
@@ -585,14 +585,14 @@ step("shows errors beside their fields, joins pasted IDs and warns about rules",
   await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
   for (const [typed, pasted, want] of [
     ["", "a = b\nand c = d", "a = b\nand c = d"],
-    ["id in ", "1,kim\n2,lee", "id in 1,kim\n2,lee"],
+    ["id in ", "1,kim\n2,lee", "id in "],
     ["a = b -> ", "[\n1\n]", "a = b -> [\n1\n]"],
     ["@unit in ", 'u1\r\n\r\n"u,2"\r\nKim Lee\r\n', '@unit in u1,"u,2","Kim Lee"'],
   ]) {
     await field("Rule 2").fill(typed);
     await page.evaluate((text) => navigator.clipboard.writeText(text), pasted);
     await field("Rule 2").press("Control+V");
-    assert.equal(await field("Rule 2").inputValue(), want);
+    await until(async () => (await field("Rule 2").isEditable()) && (await field("Rule 2").inputValue()) === want);
   }
   assert.equal(await errorOf("Rule 2"), "");
   await page.keyboard.insertText(" and total > 1,500 -> false");
@@ -930,7 +930,7 @@ step("acts as the operator through dona ui, and only with its link", async () =>
   await page.getByRole("switch").click();
   await confirm("Disable");
   await page.getByRole("link", { name: "Audit log" }).click();
-  await sees(/admin\/operator.*disabled true/, page.locator(".timeline"));
+  await sees(/admin\/operator.*now disabled/, page.locator(".timeline"));
   await page.goto(`${local}/ui/#/services/shop/flags/on/edit`);
   await field("Percentage of users").fill("2");
   await save();

@@ -93,8 +93,8 @@ func (f *flagPast) revert(req *donav1.RevertFlagRequest) (set *donav1.SetFlagReq
 	if len(f.changes) == 0 {
 		return nil, nil, refusal.New(refusal.NotFound, "%s has no history, so there is no earlier definition", name)
 	}
-	if latest := f.changes[0].Number; req.ExpectedChange != 0 && req.ExpectedChange != latest {
-		return nil, nil, refusal.New(refusal.Precondition, "the latest change of %s is %d, not %d; read its history again", name, latest, req.ExpectedChange)
+	if req.ExpectedChange != 0 && req.ExpectedChange != f.changes[0].Number {
+		return nil, nil, errChanged(req.Flag)
 	}
 	target, err := f.definition(name, req.To)
 	if err != nil {
@@ -104,13 +104,9 @@ func (f *flagPast) revert(req *donav1.RevertFlagRequest) (set *donav1.SetFlagReq
 	if set.Rule == nil {
 		return nil, nil, refusal.New(refusal.NotFound, "the rules of that definition of %s were not kept; choose another change", name)
 	}
-	switch disabled := f.current.Rule.GetDisabled(); {
-	case disabled && !set.Rule.Disabled && !req.Enable:
-		set.Rule.Disabled, notes = true, append(notes, name+" stays disabled; to enable it, use its switch or dona flag set --disabled=false")
-	case disabled && !set.Rule.Disabled:
-		notes = append(notes, name+" is enabled again")
-	case !disabled && set.Rule.Disabled:
-		notes = append(notes, name+" is now disabled, as in the restored definition")
+	var note string
+	if set.Rule.Disabled, note = f.switchAfter(req, set.Rule.Disabled); note != "" {
+		notes = append(notes, name+" "+note)
 	}
 	info := f.current.Info
 	if f.current.Rule == nil {
@@ -126,6 +122,28 @@ func (f *flagPast) revert(req *donav1.RevertFlagRequest) (set *donav1.SetFlagReq
 		return nil, nil, refusal.New(refusal.Precondition, "nothing to revert: %s", cmp.Or(strings.Join(notes, "; "), name+" already has that definition"))
 	}
 	return set, notes, nil
+}
+
+// switchAfter decides whether a revert leaves the flag disabled. The restored definition has the
+// switch as it was then, which the caller is rarely thinking of, so it moves only on request.
+// Undoing the very change that enabled the flag is such a request.
+func (f *flagPast) switchAfter(req *donav1.RevertFlagRequest, restoredOff bool) (disabled bool, note string) {
+	last := f.current.Rule
+	if last == nil { // deleted or corrupt
+		last = cmp.Or(f.changes[0].After, f.changes[0].Before).GetScalars()
+	}
+	mayDisable := req.Disable || req.To == nil || f.current.Rule == nil
+	switch {
+	case last.GetDisabled() == restoredOff:
+		return restoredOff, ""
+	case restoredOff && mayDisable:
+		return true, "is now disabled, as in the restored definition"
+	case restoredOff:
+		return false, "stays enabled; to disable it, use its switch or dona flag set --disabled"
+	case req.Enable:
+		return false, "is enabled again"
+	}
+	return true, "stays disabled; to enable it, use its switch or dona flag set --disabled=false"
 }
 
 // definition finds the definition after a change or, if to is nil, the previous one.

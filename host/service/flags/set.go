@@ -3,7 +3,6 @@ package flags
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -81,6 +80,12 @@ func checkFlagVersion(key string, expected, version uint64) error {
 	if expected == 0 || expected == version {
 		return nil
 	}
-	return &refusal.Error{Kind: refusal.Precondition, Field: "expected_version", Text: fmt.Sprintf(
-		"is %d: flag %s is at version %d now; read it again", expected, limits.Quote(key), version)}
+	if version == 0 {
+		return refusal.New(refusal.Precondition, "%s was deleted since you read it", flagrule.Describe(key))
+	}
+	return errChanged(key)
+}
+
+func errChanged(key string) error {
+	return refusal.New(refusal.Precondition, "%s was changed since you read it; review that change, and try again", flagrule.Describe(key))
 }

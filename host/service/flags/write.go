@@ -3,17 +3,13 @@ package flags
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
-	"fmt"
-	"strconv"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -91,21 +87,25 @@ func (w *Writer) write(actor, action string, requests ...*donav1.SetFlagRequest)
 		sameDefinition := !req.Delete && proto.Equal(old.Rule, next.Rule) && sameInfo(old.Info, next.Info)
 		if sameDefinition && old.DisabledByFile { // it becomes a kill switch, which leaves nothing to revert
 			next.ChangedMs, next.LastChange = old.ChangedMs, old.LastChange
-			if err := w.put(actor, old, next, corrupt); err != nil {
+			if err := w.put(actor, "update", old, next, corrupt); err != nil {
 				return err
 			}
 			continue
 		}
-		edit, write := Edit{Action: cmp.Or(action, "update"), Reason: req.Reason, Before: old.Rule, After: req.Rule}, w.put
+		edit := Edit{Action: cmp.Or(action, "update"), Reason: req.Reason, Before: old.Rule, After: req.Rule}
 		if corrupt {
 			edit.Before = &donav1.FlagRule{Service: service, Flag: key}
 		}
-		if req.Delete {
-			edit.Action, edit.After, write = "delete", nil, w.delete
-		} else if version == 0 {
+		if version == 0 {
 			edit.Action = cmp.Or(action, "create")
 		}
-		if err := write(actor, old, next, corrupt); err != nil {
+		if req.Delete {
+			edit.Action, edit.After = "delete", nil
+			err = w.delete(actor, old, next, corrupt)
+		} else {
+			err = w.put(actor, edit.Action, old, next, corrupt)
+		}
+		if err != nil {
 			return err
 		}
 		if err := history.add(tx, key, !w.briefHistory, &statev1.FlagChangeRecord{
@@ -122,7 +122,7 @@ func (w *Writer) write(actor, action string, requests ...*donav1.SetFlagRequest)
 	return w.manager.Observer.FlagsChanged(tx, service, actor, edits)
 }
 
-func (w *Writer) put(actor string, old, next *statev1.FlagState, damaged bool) error {
+func (w *Writer) put(actor, action string, old, next *statev1.FlagState, damaged bool) error {
 	tx, rule := w.tx, next.Rule
 	if err := store.Save(tx, Key(rule.Service, rule.Flag), next); err != nil {
 		return err
@@ -137,11 +137,7 @@ func (w *Writer) put(actor string, old, next *statev1.FlagState, damaged bool) e
 	if err := w.manager.services.Touch(tx, rule.Service, c); err != nil {
 		return err
 	}
-	detail := flagDetail(rule)
-	if next.Info.GetServerOnly() {
-		detail["server_only"] = "true"
-	}
-	return w.manager.audit.Append(tx, rule.Service, audit.Entry{Kind: "flag.set", Actor: actor, Detail: detail})
+	return w.manager.audit.Append(tx, rule.Service, audit.Entry{Kind: "flag.set", Actor: actor, Detail: changeDetail(action, old, next)})
 }
 
 // switchesOff reports whether an update is a kill switch: it disables the flag, or
@@ -168,33 +164,4 @@ func (w *Writer) delete(actor string, old, next *statev1.FlagState, damaged bool
 		return err
 	}
 	return w.manager.audit.Append(tx, rule.Service, audit.Entry{Kind: "flag.delete", Actor: actor, Detail: map[string]string{"flag": rule.Flag}})
-}
-
-func flagDetail(rule *donav1.FlagRule) map[string]string {
-	d := map[string]string{
-		"flag":            rule.Flag,
-		"rollout_percent": strconv.FormatFloat(float64(100*rule.RolloutPercent+rule.RolloutFraction)/100, 'f', -1, 64),
-		"rollout_variant": rule.RolloutVariant,
-	}
-	if rule.Disabled {
-		d["disabled"] = "true"
-	}
-	if len(rule.Targeting) > 0 {
-		// The values may be names of people: the log holds their hash.
-		h := sha256.New()
-		for _, t := range rule.Targeting {
-			b, _ := proto.MarshalOptions{Deterministic: true}.Marshal(t)
-			fmt.Fprintf(h, "%d\n%s", len(b), b)
-		}
-		d["rules"] = strconv.Itoa(len(rule.Targeting))
-		d["rules_sha256"] = fmt.Sprintf("%x", h.Sum(nil))
-	}
-	if rule.Extended {
-		b, _ := proto.MarshalOptions{Deterministic: true}.Marshal(rule)
-		d["type"], d["definition_sha256"] = flagrule.TypeName(rule.Type), fmt.Sprintf("%x", sha256.Sum256(b))
-	}
-	if rule.DefaultVariant != "" {
-		d["default_variant"] = rule.DefaultVariant
-	}
-	return d
 }

@@ -1,14 +1,15 @@
-import type { AuditEntry } from "../api.gen";
+import type { AuditEntry, AuditRow, AuditText } from "../api.gen";
 import { entryTitle } from "../audit-titles";
-import { clock, day, num } from "../format";
+import { clock, day, num, printable } from "../format";
 import { flagLink, rolloutLink } from "../router";
 import { showDialog } from "./dialog";
 import { EvidenceList } from "./evidence";
 import { Facts, type Tone } from "./layout";
+import { Table } from "./table";
 
 export function showEntry(entry: AuditEntry) {
   showDialog(
-    `Audit entry ${entry.seq}: ${entryTitle(entry.kind)}`,
+    `Audit entry ${entry.seq}: ${entryTitle(entry)}`,
     <>
       <EvidenceList entry={entry} />
       <Facts
@@ -24,31 +25,37 @@ export function showEntry(entry: AuditEntry) {
 }
 
 function tone(kind: string): Tone {
-  if (/rollback|abort|crash|reject|\.quarantine/.test(kind)) return "bad";
+  if (/rollback|abort|crash|reject|fail|\.quarantine/.test(kind)) return "bad";
   if (/hold|pause|gone|gap|delete|revoke/.test(kind)) return "warn";
   if (kind === "rollout.promote") return "good";
   return kind.startsWith("rollout.") ? "info" : "neutral";
 }
 
-function Summary({ entry: { kind, detail = {} } }: { entry: AuditEntry }) {
-  if (kind?.startsWith("rollout.") && detail.reason)
-    return (
-      <p>
-        {kind === "rollout.step" && `Moved to ${detail.percent}%: `}
-        {detail.reason}
-      </p>
-    );
-  const shown = Object.entries(detail).filter(
-    ([key, value]) => value && value !== "[]" && !/^id$|sha256|digest|(from|to|after)_ms$/.test(key),
-  );
+function Summary({ text: { summary, facts, columns = [], rows = [] } = {} }: { text?: AuditText }) {
+  const isNumber = (i: number) => rows.every(({ cells }) => /^\d*$/.test(cells?.[i] ?? ""));
   return (
-    <p class="pairs">
-      {shown.map(([key, value]) => (
-        <span key={key}>
-          <span class="muted">{key}</span> {value}
-        </span>
-      ))}
-    </p>
+    <>
+      {summary && <p>{printable(summary)}</p>}
+      {facts && (
+        <p class="pairs">
+          {facts.map(({ name, value }) => (
+            <span key={name}>
+              <span class="muted">{name}</span> {printable(value)}
+            </span>
+          ))}
+        </p>
+      )}
+      <Table
+        rows={rows.map(({ cells }, index) => ({ cells, index }))}
+        id={(row) => String(row.index)}
+        empty={null}
+        columns={columns.map((name, i) => [
+          name,
+          (row: AuditRow) => row.cells?.[i],
+          isNumber(i) ? "number" : undefined,
+        ])}
+      />
+    </>
   );
 }
 
@@ -64,7 +71,7 @@ export function Timeline({ entries, linkRollouts }: { entries: AuditEntry[]; lin
           <i class={tone(entry.kind ?? "")} />
           <div>
             <div class="row">
-              <strong>{entryTitle(entry.kind)}</strong>
+              <strong>{entryTitle(entry)}</strong>
               <span class="note grow actor">
                 {entry.kind} · {entry.actor}
               </span>
@@ -78,7 +85,7 @@ export function Timeline({ entries, linkRollouts }: { entries: AuditEntry[]; lin
                 {entry.evidence ? "Evidence" : "Details"}
               </button>
             </div>
-            <Summary entry={entry} />
+            <Summary text={entry.text} />
           </div>
         </li>
       ))}

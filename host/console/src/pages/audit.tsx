@@ -3,13 +3,14 @@ import type { ListAuditEntriesRequest } from "../api.gen";
 import { downloadAttestation } from "../attestation";
 import { confirmAction } from "../components/dialog";
 import { Search, Select } from "../components/inputs";
-import { Card, Empty, Loaded, Page } from "../components/layout";
+import { Card, Empty, Loaded, Notice, Page } from "../components/layout";
 import { Pager, pageSize } from "../components/table";
 import { Timeline } from "../components/timeline";
 import { count, num } from "../format";
 import { usePagedQuery, useQuery } from "../query";
 import { useParam } from "../router";
 import { usePermissions } from "../session";
+import { useTimeLimit } from "./audit-range";
 
 const clusterLogs = new Map([
   ["@host", "Hosts and access"],
@@ -49,13 +50,14 @@ function kindOptions(log: string) {
 
 function confirmDownload({ service, from_unix_ms: from, to_unix_ms: to }: ListAuditEntriesRequest) {
   const seconds = (ms?: string) => ms && String(Math.floor(num(ms) / 1000));
+  const limit = (word: string, ms?: string) => ms && ` ${word} ${new Date(num(ms)).toLocaleString()}`;
   confirmAction({
     title: `Download the attestation of ${service}?`,
     verb: "Download",
     effect: (
       <>
-        The signed report covers every event in {from || to ? "the selected time range" : "this log"}. Unzip it and
-        verify it with <code>dona attest verify DIR --key KEY</code>
+        The signed report covers every event in this log{limit("from", from)}
+        {limit("to", to)}. Unzip it and verify it with <code>dona attest verify DIR --key KEY</code>
       </>
     ),
     async run() {
@@ -69,25 +71,24 @@ function confirmDownload({ service, from_unix_ms: from, to_unix_ms: to }: ListAu
 function Log({ service }: { service: string }) {
   const [kinds, setKinds] = useParam("kinds");
   const [query, setQuery] = useParam("q");
-  const [from, setFrom] = useParam("from");
-  const [to, setTo] = useParam("to");
-  const instant = (local: string, offset: number) =>
-    Date.parse(local) > 0 ? String(Date.parse(local) + offset) : undefined;
+  const from = useTimeLimit("from", "From");
+  const to = useTimeLimit("to", "To");
   const request = {
     service,
     query,
     kinds: kinds.split(",").filter(Boolean),
-    from_unix_ms: instant(from, 0),
-    to_unix_ms: instant(to, 59_999),
+    from_unix_ms: from.ms?.toString(),
+    to_unix_ms: to.ms === undefined ? undefined : String(to.ms + 59_999),
   };
   const page = usePagedQuery("ListAuditEntries", request, pageSize, 5000);
+  const problem = from.problem ?? to.problem ?? (page.error?.code === "invalid_argument" && page.error.message);
   const archived = page.data?.archived_entries;
   return (
     <Card
       title={clusterLogs.get(service) ?? service}
       note={archived && `Archived entries (${count(archived)}) appear only in the attestation.`}
       actions={
-        <button type="button" onClick={() => confirmDownload(request)}>
+        <button type="button" disabled={Boolean(problem)} onClick={() => confirmDownload(request)}>
           Download attestation
         </button>
       }
@@ -101,26 +102,28 @@ function Log({ service }: { service: string }) {
           options={[["", "All events"], ...kindOptions(service)]}
         />
         <div class="row">
-          <label>
-            From
-            <input type="datetime-local" defaultValue={from} onChange={(event) => setFrom(event.currentTarget.value)} />
-          </label>
-          <label>
-            To
-            <input type="datetime-local" defaultValue={to} onChange={(event) => setTo(event.currentTarget.value)} />
-          </label>
+          {from.input}
+          {to.input}
         </div>
       </div>
-      <Loaded query={page}>
-        {({ entries }) =>
-          entries ? (
-            <Timeline entries={entries} linkRollouts />
-          ) : (
-            <Empty title="No matching events">{page.paging.next && "Select Next to search older entries."}</Empty>
-          )
-        }
-      </Loaded>
-      <Pager paging={page.paging} />
+      {problem ? (
+        <div class="body">
+          <Notice tone="bad">{problem}</Notice>
+        </div>
+      ) : (
+        <>
+          <Loaded query={page}>
+            {({ entries }) =>
+              entries ? (
+                <Timeline entries={entries} linkRollouts />
+              ) : (
+                <Empty title="No matching events">{page.paging.next && "Select Next to search older entries."}</Empty>
+              )
+            }
+          </Loaded>
+          <Pager paging={page.paging} />
+        </>
+      )}
     </Card>
   );
 }

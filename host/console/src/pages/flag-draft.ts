@@ -64,7 +64,9 @@ export class Draft {
       else if (textFields.includes(field)) item = { text: this.text(field) };
       else if (/^the name /i.test(message)) item = { text: name };
       const key = item ? inputKey(field || "name", item) : "";
-      const text = item ? capitalize(message.replace(/^(is|has) /, "the value $1 ")) : line;
+      const text = item
+        ? capitalize(message.replace(/^(is|has) /, "the value $1 "))
+        : [field, message].filter(Boolean).join(": ");
       found.set(key, `${found.get(key) ?? ""}\n${text}`.trim());
     }
     return found;

@@ -23,7 +23,7 @@ function Editor({ service, flag, segment, opened }: Props & { opened?: FlagDetai
   const [busy, setBusy] = useState(false);
   const stored = useMemo(() => splitObject(base?.definition_json), [base]);
   const draft = new Draft(stored, flag ? edits : { ...preset(edits), ...edits });
-  const form = { draft, problems, edit: (more: Edits) => setEdits((earlier) => ({ ...earlier, ...more })) };
+  const form = { service, draft, problems, edit: (more: Edits) => setEdits((earlier) => ({ ...earlier, ...more })) };
   const key = (segment ? segmentPrefix : "") + name.trim();
   const section = segment ? "segments" : "flags";
   const problem = problems.get("");

@@ -1,16 +1,16 @@
 import { useId } from "preact/hooks";
 import { Card, type Parent } from "../components/layout";
 import { type Draft, type Edits, type Item, inputKey } from "./flag-draft";
-import { joinColumn, RuleHelp } from "./rule-input";
+import { type RuleContext, RuleHelp, useRulePaste } from "./rule-input";
 
-type Form = { draft: Draft; problems: Map<string, string>; edit: (edits: Edits) => void };
+type Form = { service: string; draft: Draft; problems: Map<string, string>; edit: (edits: Edits) => void };
 type Field = Form & { label: string; field: string; hint?: string };
 type TextProps = {
   label: string;
   value: string;
   hint?: string;
   error?: string;
-  isRule?: boolean;
+  rule?: RuleContext;
   onInput: (text: string) => void;
 };
 
@@ -26,16 +26,10 @@ export function FieldError({ id, error }: { id: string; error?: string }) {
 }
 
 /** A text area, because an input would drop line breaks. */
-function Code({ label, value, hint, error, isRule, onInput }: TextProps) {
+function Code({ label, value, hint, error, rule, onInput }: TextProps) {
   const id = useId();
-  function paste(event: ClipboardEvent) {
-    const input = event.currentTarget as HTMLTextAreaElement;
-    const list = joinColumn(input.value.slice(0, input.selectionStart), event.clipboardData?.getData("text") ?? "");
-    if (!list) return;
-    event.preventDefault();
-    input.setRangeText(list, input.selectionStart, input.selectionEnd, "end");
-    onInput(input.value);
-  }
+  const paste = useRulePaste(rule, value, onInput);
+  const problem = paste.error ?? error;
   return (
     <>
       <textarea
@@ -46,10 +40,16 @@ function Code({ label, value, hint, error, isRule, onInput }: TextProps) {
         placeholder={hint}
         value={value}
         onInput={(event) => onInput(event.currentTarget.value)}
-        onPaste={isRule ? paste : undefined}
-        {...describedBy(id, error)}
+        onPaste={paste.onPaste}
+        readOnly={paste.busy}
+        {...describedBy(id, problem)}
       />
-      <FieldError id={id} error={error} />
+      <FieldError id={id} error={problem} />
+      {paste.notes && (
+        <span class="field-error muted lines" role="status">
+          {paste.notes}
+        </span>
+      )}
     </>
   );
 }
@@ -84,7 +84,9 @@ function Check({ draft, edit, label, field }: Field) {
   );
 }
 
-function List({ draft, problems, edit, label, field, hint, note, children }: Field & Parent & { note: string }) {
+type ListProps = Field & Parent & { note: string; result?: string };
+
+function List({ service, draft, problems, edit, label, field, hint, note, result, children }: ListProps) {
   const items = draft.items(field);
   const splice = (start: number, remove: number, ...added: Item[]) =>
     edit({ [field]: items.toSpliced(start, remove, ...added) });
@@ -114,7 +116,7 @@ function List({ draft, problems, edit, label, field, hint, note, children }: Fie
             hint={hint}
             value={item.text}
             error={problems.get(inputKey(field, item))}
-            isRule={field !== "values"}
+            rule={field === "values" ? undefined : { service, result }}
             onInput={(text) => splice(i, 1, { ...item, text })}
           />
           {field === "match" && (
@@ -172,6 +174,7 @@ export function FlagFields(form: Form) {
         label="Rule"
         field="match"
         hint={`country in CH,DE and segment(staff) -> ${example}`}
+        result={type === "bool" && form.draft.text("default") !== "true" ? " -> true" : " -> "}
         note={`The first rule that matches decides.${everyone ? " The 100% below covers all other users; lower it to limit the flag to your rules." : ""}`}
       >
         <RuleHelp />

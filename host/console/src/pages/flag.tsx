@@ -2,7 +2,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { call } from "../api";
 import type { FlagChange, FlagDetail, FlagRule } from "../api.gen";
 import { Comparison, Definition } from "../components/definition";
-import { confirmAction } from "../components/dialog";
+import { confirmAction, openDialog } from "../components/dialog";
 import { Ago, Badge, Card, Empty, Facts, Loaded, Notice, Page } from "../components/layout";
 import { Pager } from "../components/table";
 import { flagName, isSegment } from "../flags";
@@ -10,6 +10,7 @@ import { capitalize, clock, day, num, plural } from "../format";
 import { refresh, usePagedQuery, useQuery } from "../query";
 import { flagLink, serviceLink } from "../router";
 import { usePermissions } from "../session";
+import { Revert } from "./flag-revert";
 import { KillSwitch, positions } from "./flag-switch";
 
 type Target = { service: string; flag: string; detail?: FlagDetail };
@@ -24,36 +25,6 @@ function confirmDelete({ service, flag, detail }: Target) {
     async run(reason) {
       await call("SetFlag", { rule: { service, flag }, delete: true, expected_version: detail?.version, reason });
       return `Deleted ${flagName(flag)}`;
-    },
-  });
-}
-
-const isDisabled = (yaml = "") => /^disabled: true$/m.test(yaml);
-
-/** Undoes the latest change, or restores the definition after an earlier one. */
-function confirmRevert({ service, flag, detail }: Target, change: FlagChange, latest: FlagChange) {
-  const [to, definition] = change.number === latest.number ? [undefined, change.before] : [change.number, change.after];
-  confirmAction({
-    title: `Revert ${flagName(flag)}?`,
-    verb: "Revert",
-    wide: true,
-    askReason: true,
-    effect: `The earlier definition applies immediately, as a new change.${detail?.info?.server_only ? " The flag stays server-only." : ""}`,
-    children: (
-      <>
-        {isDisabled(latest.after ?? latest.before) && !isDisabled(definition) && (
-          <label class="check">
-            <input type="checkbox" name="enable" />
-            Enable the flag; otherwise it stays disabled
-          </label>
-        )}
-        <Comparison before={latest.after} after={definition} />
-      </>
-    ),
-    async run(reason, { enable }) {
-      const request = { service, flag, to, reason, enable: !!enable, expected_change: latest.number };
-      const { notes = [] } = await call("RevertFlag", request);
-      return [`Reverted ${flagName(flag)}`, ...notes].join("; ");
     },
   });
 }
@@ -80,7 +51,7 @@ function Change({ target, change, latest }: { target: Target; change: FlagChange
           {open ? "Hide" : "Show"} change
         </button>
         {usePermissions().change && definition && definition !== latest.after && (
-          <button type="button" onClick={() => confirmRevert(target, change, latest)}>
+          <button type="button" onClick={() => openDialog(<Revert {...target} change={change} latest={latest} />)}>
             {isLatest ? "Revert" : `Revert to #${change.number}`}
           </button>
         )}

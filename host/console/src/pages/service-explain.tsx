@@ -61,7 +61,7 @@ export function Explain({ service }: { service: string }) {
     try {
       setRequest({
         service,
-        unit,
+        unit: unit?.trim(),
         regions: regions.split(/[\s,]+/).filter(Boolean),
         attributes: parseAttributes(attributes),
       });
