@@ -36,7 +36,7 @@ const AwaitsConfirmation = "the store was restored and may be outdated; check do
 const AwaitsReplicas = "the store's replicas have not confirmed the decision"
 
 // AwaitsVisitors is the reason that the fallback of a bake outlasts its standby time.
-const AwaitsVisitors = "it is the fallback until visitors have used its successor"
+const AwaitsVisitors = "it is the standby until visitors have used its successor"
 
 // AwaitsChecks is the reason that a variant outlasts its standby time because of after_promotion.
 const AwaitsChecks = "the checks of its successor are still running"

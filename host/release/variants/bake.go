@@ -151,13 +151,13 @@ func (m *Manager) BakeStatus(tx store.ReadTx, service string, r *statev1.Rollout
 	}
 	endpoints, err := m.Service.LegalEndpoints(tx, service, fallback)
 	state := variant + " is baking: " + b.Unproven
-	protection := fallback + " is the fallback until " + variant + " is proven, or until " + units.FromMS(b.DeadlineMs).UTC().Format("Jan 2 15:04 UTC")
+	protection := fallback + " is the standby until " + variant + " is proven, or until " + units.FromMS(b.DeadlineMs).UTC().Format("Jan 2 15:04 UTC")
 	if b.Unproven == "" {
 		state = variant + " has no usual route left to prove"
 		if b.Expired {
 			state = "the bake time of " + variant + " ended before it was proven"
 		}
-		protection = fallback + " is the fallback for the rest of its standby time"
+		protection = fallback + " is the standby until its standby time ends"
 		if slices.Contains(h.GetSuspicions().GetKept(), fallback) {
 			protection += ", and for as long as a warning keeps it"
 		}
@@ -168,7 +168,7 @@ func (m *Manager) BakeStatus(tx store.ReadTx, service string, r *statev1.Rollout
 	case records.WhyBarred(h, fallback) != "":
 		protection = fallback + " gets no requests because " + records.WhyBarred(h, fallback) + ", so a fault only raises an alarm"
 	case endpoints == 0:
-		protection = "its fallback " + fallback + " is not running, so a fault only raises an alarm"
+		protection = "its standby " + fallback + " is not running, so a fault only raises an alarm"
 	case b.OwnGate:
 		protection += ownGateOnlyWarns
 	case h.GateReplaced:

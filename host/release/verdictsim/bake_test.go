@@ -139,7 +139,7 @@ func TestBakeProtectsReturningUsers(t *testing.T) {
 				nights[c.night](s)
 				newest := s.detail().Status.CanaryVariant
 				s.expectRunning(slices.Compact([]string{stable, canary, newest})...)
-				s.expectBake(newest + ` is baking: 6 of 6 usual routes not used yet, including 1 write; v1 is the fallback until`)
+				s.expectBake(newest + ` is baking: 6 of 6 usual routes not used yet, including 1 write; v1 is the standby until`)
 				if c.onlyWarns {
 					s.sendTraffic(15*time.Minute, always)
 					s.expectWarning(fmt.Sprintf(`^POST \S+ keeps failing on %s; .*%d.* users affected: %d;`, newest, c.status, c.users))
@@ -237,7 +237,7 @@ func TestBakeAfterAMigration(t *testing.T) {
 			t.Errorf("got the alarms %q", alarms)
 		}
 		s.releaseNext("v3")
-		s.expectBake("v2 is the fallback")
+		s.expectBake("v2 is the standby")
 	})
 }
 

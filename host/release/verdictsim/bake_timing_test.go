@@ -49,7 +49,7 @@ func TestHowABakeEnds(t *testing.T) {
 			s.releaseNext("v3")
 			time.Sleep(bakeTime / 2)
 			s.releaseNext("v4")
-			s.expectBake("v1 is the fallback") // because no later version has had a visitor
+			s.expectBake("v1 is the standby") // because no later version has had a visitor
 			s.release = team(4, 0, func(*exchange) {})
 			s.sendTraffic(10*time.Minute, always)
 			s.releaseNext("v5")
@@ -58,7 +58,7 @@ func TestHowABakeEnds(t *testing.T) {
 		"a rollback to an unproven version": func(s *simulation) {
 			s.releaseNext("v3")
 			s.rollBack()
-			s.expectBake("^v2 is baking: .* v1 is the fallback")
+			s.expectBake("^v2 is baking: .* v1 is the standby")
 		},
 		"a rollback after that has retired": func(s *simulation) {
 			s.releaseNext("v3")
@@ -70,9 +70,9 @@ func TestHowABakeEnds(t *testing.T) {
 		},
 		"the fallback has stopped": func(s *simulation) {
 			s.setHealthy(stable, false)
-			s.expectBake("its fallback v1 is not running")
+			s.expectBake("its standby v1 is not running")
 			s.releaseNext("v3")
-			s.expectBake("v2 is the fallback")
+			s.expectBake("v2 is the standby")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -143,7 +143,7 @@ func TestFirstBakeOfASiteWithVisitors(t *testing.T) {
 	site.run(t, func(_ *testing.T, s *simulation) {
 		s.awaitPromotion(canary)
 		time.Sleep(11 * time.Minute)
-		s.expectBake("not known yet; v1 is the fallback")
+		s.expectBake("not known yet; v1 is the standby")
 	})
 }
 

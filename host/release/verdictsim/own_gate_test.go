@@ -49,7 +49,7 @@ func TestOwnGateIsNotOverruledInABake(t *testing.T) {
 				}
 				time.Sleep(11 * time.Minute)
 				s.expectRunning(stable, canary)
-				s.expectBake("v1 is the fallback until .* your own check decides")
+				s.expectBake("v1 is the standby until .* your own check decides")
 				s.release.respond = breaks("/board", http.StatusNotFound, new(atomic.Int64))
 				s.sendTraffic(30*time.Minute, s.promotionStands)
 				s.expectWarning("^GET /board keeps failing on v2")

@@ -23,8 +23,11 @@ func convertHistory(h *statev1.VariantHistory) {
 	}
 }
 
-// convertVariant updates the record of a host up to 0.8.0.
+// convertVariant updates the record of a host up to 0.9.0.
 func convertVariant(v *statev1.VariantRecord) {
+	if v.Blocker == "it is the fallback until visitors have used its successor" {
+		v.Blocker = "it is the standby until visitors have used its successor"
+	}
 	if v.Cause == donav1.VariantStatus_CAUSE_UNSPECIFIED && isWithdrawal(v.Reason) {
 		v.Cause = donav1.VariantStatus_CAUSE_WITHDRAWN
 	}

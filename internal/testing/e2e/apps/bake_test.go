@@ -96,7 +96,7 @@ func (s *nightSite) releaseUnseen(variant string, m change) {
 	}
 	output := watch.Output()
 	s.t.Logf("after %.0f s:\n%s", time.Since(start).Seconds(), output)
-	if !regexp.MustCompile(`PROMOTED.* is baking: .* v1 is the fallback until`).MatchString(output) {
+	if !regexp.MustCompile(`PROMOTED.* is baking: .* v1 is the standby until`).MatchString(output) {
 		s.t.Fatalf("%s was not promoted with a fallback", variant)
 	}
 }

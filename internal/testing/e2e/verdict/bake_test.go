@@ -38,7 +38,7 @@ func TestBakeWarnsForOneUserAndRollsBackForSeveral(t *testing.T) {
 		}
 	}
 	s.release()
-	s.expectResult(0, "PROMOTED.*v1 is the fallback")
+	s.expectResult(0, "PROMOTED.*v1 is the standby")
 
 	warns := func() bool { return strings.Contains(s.rollout("status"), "keeps failing on v2") }
 	systest.Until(t, "v2 to serve", func() bool { return s.submit("/subscribe", users[:1]) == 1 })

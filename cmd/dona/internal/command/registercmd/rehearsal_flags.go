@@ -19,7 +19,7 @@ func (o *options) addRehearsalFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&e.RehearseURL, "rehearse-url", "", "public `URL` of the site, for rehearsals before a proxy has seen a visitor")
 	flags.StringVar(&e.Explore, "explore", "", "sitemap also rehearses the pages of the sitemap, links those that the site links to, browser also opens them in Chromium, and none adds no page; requires --rehearse")
 	flags.Uint32Var(&e.ExplorePages, "explore-pages", 0, "the `number` of pages that links and sitemaps may add to a rehearsal (default: the last value, or 40); requires --rehearse")
-	flags.Func("bake", "promote a quiet site after its rehearsal, and keep the replaced version as a fallback until visitors have used the new one, for at most this `duration`; 0 turns it off; requires --rehearse", o.setBake)
+	flags.Func("bake", "promote a quiet site after its rehearsal, and keep the replaced version as the standby until visitors have used the new one, for at most this `duration`; 0 turns it off; requires --rehearse", o.setBake)
 }
 
 func (o *options) setBake(value string) error {

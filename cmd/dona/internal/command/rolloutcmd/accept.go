@@ -155,7 +155,7 @@ func afterAccepting(v *donav1.VariantStatus, rollout *donav1.RolloutStatus) stri
 	case state == donav1.VariantStatus_STATE_RETIRED:
 		return name + " is retired; " + render.GoBack(v)
 	case state == donav1.VariantStatus_STATE_SERVING:
-		return "this applies to " + name + " now, while an earlier version is its standby or fallback"
+		return "this applies to " + name + " now, while an earlier version is its standby"
 	case rollout.GetState() != donav1.RolloutStatus_STATE_ROLLED_BACK:
 		return "this applies to the next rollout of " + name
 	case v.GetAutomatic():

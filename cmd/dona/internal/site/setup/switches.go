@@ -43,9 +43,9 @@ func (p *Plan) Notes() (notes []string) {
 	switch {
 	case site.Joined(), p.saved.find(site.Service).Bake, p.machine.setsFlag(env, "RUN_ARGS", bakeFlag.name):
 	case site.Bake:
-		note("A replaced version keeps running as the fallback until visitors have used the new one, for up to %s. To turn that off, add --bake 0 to RUN_ARGS in %s.", bakeFlag.value, env)
+		note("A replaced version keeps running as the standby until visitors have used the new one, for up to %s. To turn that off, add --bake 0 to RUN_ARGS in %s.", bakeFlag.value, env)
 	default:
-		note("To release faster, and keep a fallback until visitors have used a new version, add --rehearse %s to RUN_ARGS in %s.", joinFlags([]flag{bakeFlag}), env)
+		note("To release faster, and keep a standby until visitors have used a new version, add --rehearse %s to RUN_ARGS in %s.", joinFlags([]flag{bakeFlag}), env)
 	}
 	switch {
 	case p.saved.find(site.Service).Inspect, p.machine.setsFlag(env, "RUN_ARGS", inspectFlag.name):
