@@ -12,25 +12,21 @@ import (
 // helpWidth is the column at which flag descriptions wrap.
 const helpWidth = 100
 
-const rootExample = `  # See releases, regions, flags, plugins and a proxy pool at work, in about a minute.
-  dona tour
-
-  # Release a site. Start a host (the control plane), a proxy and the first version.
-  dona-host --dev &
+const rootExample = `  dona-host --dev &   # the control plane
   dona proxy --listen 127.0.0.1:8080 --service web &
-  dona run web --variant v1 --rehearse -- python3 -m http.server -b 127.0.0.1 {port} &
+  dona run web --variant v1 -- python3 -m http.server -b 127.0.0.1 {port} &
+  dona status web`
 
-  # Once v1 serves, release the next version. --rehearse compares its pages before visitors see them.
-  dona run web --variant v2 --rehearse -- python3 -m http.server -b 127.0.0.1 {port} &
-  dona rollout watch web --variant v2`
-
-const exitCodeHelp = `Exit codes: 0 success, 1 operation failed, 2 invalid command line,
-3 invalid configuration, 4 safety check failed, 5 verification failed or
-diff found changes, 9 a watch lost its host, 130 interrupted. dona run,
-dona compare and dona rollout watch have more; see their help.`
+const rootFooter = `Run "dona COMMAND --help" for its examples, its flags and the global options, such as --host.
+Exit codes: 0 success, 1 operation failed, 2 invalid command line, 3 invalid configuration,
+4 safety check failed, 5 verification failed or diff found changes, 9 a watch lost its host,
+130 interrupted. dona run, dona compare and dona rollout watch have more; see their help.`
 
 // helpText returns the help of a command. It shows Short before Long, so Long should not repeat it.
 func helpText(cmd *cobra.Command) string {
+	if !cmd.HasParent() {
+		return rootHelp(cmd)
+	}
 	parts := []string{cmd.Short + "."}
 	if cmd.Example != "" {
 		parts = append(parts, "Examples:\n"+cmd.Example)
@@ -40,11 +36,7 @@ func helpText(cmd *cobra.Command) string {
 		parts = append(parts, cmd.Long)
 	}
 	for _, s := range commandSections(cmd) {
-		lines := []string{s.title + ":"}
-		for _, c := range s.items {
-			lines = append(lines, fmt.Sprintf("  %-*s  %s", c.NamePadding(), c.Name(), c.Short))
-		}
-		parts = append(parts, strings.Join(lines, "\n"))
+		parts = append(parts, describeCommands(s))
 	}
 	for _, s := range append(flagSections(cmd), globalFlags(cmd)) {
 		set := &pflag.FlagSet{} // the zero value does not sort
@@ -56,10 +48,33 @@ func helpText(cmd *cobra.Command) string {
 	if cmd.HasSubCommands() {
 		parts = append(parts, fmt.Sprintf(`Run "%s COMMAND --help" for a command's examples and flags.`, cmd.CommandPath()))
 	}
-	if !cmd.HasParent() {
-		parts = append(parts, exitCodeHelp)
-	}
 	return strings.Join(parts, "\n\n") + "\n"
+}
+
+// rootHelp fits one screen. The help of each command describes the global options.
+func rootHelp(root *cobra.Command) string {
+	parts := []string{root.Short + ".", "Examples:\n" + root.Example}
+	sections := commandSections(root)
+	for _, s := range sections[:describedGroups] {
+		parts = append(parts, describeCommands(s))
+	}
+	more := "More commands:"
+	for _, s := range sections[describedGroups:] {
+		var names []string
+		for _, c := range s.items {
+			names = append(names, c.Name())
+		}
+		more += fmt.Sprintf("\n  %-15s %s", s.title, strings.Join(names, ", "))
+	}
+	return strings.Join(append(parts, more, rootFooter), "\n\n") + "\n"
+}
+
+func describeCommands(s section[*cobra.Command]) string {
+	text := s.title + ":"
+	for _, c := range s.items {
+		text += fmt.Sprintf("\n  %-*s  %s", c.NamePadding(), c.Name(), c.Short)
+	}
+	return text
 }
 
 func usageLine(cmd *cobra.Command) string {

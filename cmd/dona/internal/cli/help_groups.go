@@ -1,19 +1,29 @@
 package cli
 
 // helpGroup is a heading in a command's help, with the names of the subcommands or flags under
-// it. Names are separated by spaces, and the most used come first. Cobra's own groups cannot
-// hold flags, or order commands without also reordering shell completions.
+// it. Names are separated by spaces, and the most used come first. A name in two groups
+// appears under the first. Cobra's own groups cannot hold flags, or order commands without also
+// reordering shell completions.
 type helpGroup struct{ title, names string }
+
+// describedGroups is the number of groups whose commands dona --help describes. It only names the
+// others, so that it fits one screen.
+const describedGroups = 4
 
 // commandGroups divides long lists of subcommands.
 var commandGroups = map[string][]helpGroup{
 	"dona": {
-		{"Release", "run proxy rollout compare status ui setup ship exec register demo tour"},
-		{"Feature flags", "flag segment explain bucket"},
-		{"Proxy pools", "pool"},
-		{"Configure services", "apply diff validate export policy region ingress share xds services service"},
-		{"Operate", "store plugin token svid whoami attest caller completion version help"},
+		{"Run and release services", "tour run proxy rollout status ui compare"},
+		{"Configure them", "apply flag region explain"},
+		{"Serve websites from this machine", "setup ship"},
+		{"Plugins, proxy pools and audits", "plugin pool attest"},
+		{"Service files", "diff validate export"},
+		{"Services", "service services register policy ingress share xds"},
+		{"Feature flags", "segment bucket"},
+		{"Access", "token svid whoami"},
+		{"Operations", "store caller exec"},
 		{"Build records", "artifact release deploy"},
+		{"Other", "demo completion version help"},
 	},
 	"dona rollout": {
 		{"Follow a rollout", "watch status report list"},
@@ -35,6 +45,9 @@ var commandGroups = map[string][]helpGroup{
 	},
 }
 
+// commonFlags is the title of the flags that most users of a command need.
+const commonFlags = "Common flags"
+
 // Groups of flags that several commands share.
 var (
 	stepFlags        = helpGroup{"Steps", "steps step reshuffle min-capacity standby progress-deadline abort-on-deadline"}
@@ -54,16 +67,22 @@ var (
 
 // flagGroups divides long lists of flags.
 var flagGroups = map[string][]helpGroup{
-	"dona run":      {{"Application", "variant address check-listener done-file rehearse rehearse-url explore explore-pages bake inspect test"}, sidecarFlags, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags},
+	"dona run": {
+		{commonFlags, "variant health rehearse test mtls call region"},
+		{"Application", "address check-listener done-file"},
+		{"Release", "rehearse-url explore explore-pages bake inspect"},
+		sidecarFlags, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags,
+	},
 	"dona register": {{"Application", "variant address"}, sidecarFlags, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags},
 	"dona proxy": {
-		{"Serving", "listen service sites sticky compress no-via cache-dir"},
-		{"HTTPS", "domain acme-dir acme-email acme-url redirect-listen tls-cert tls-key"},
-		{"Routing and targeting", "unit-header unit-cookie forward-unit attribute-header attribute-cookie sticky-replica region zone caller join"},
+		{commonFlags, "listen service domain acme-dir sticky compress region access-log"},
+		{"Serving", "sites no-via cache-dir"},
+		{"HTTPS", "acme-email acme-url redirect-listen tls-cert tls-key"},
+		{"Routing and targeting", "unit-header unit-cookie forward-unit attribute-header attribute-cookie sticky-replica zone caller join"},
 		{"Clients", "trusted-proxy client-timeout max-body-bytes buffer-request-bytes max-connections max-requests"},
 		{"Endpoints", "upstream-timeout upstream-idle-timeout upstream-http2 failure-status success-status outlier-ejection stream-grace"},
 		{"TLS to endpoints", "upstream-tls upstream-ca upstream-server-name upstream-spiffe"},
-		{"Monitoring and restarts", "metrics-listen access-log takeover-socket shutdown-delay shutdown-timeout"},
+		{"Monitoring and restarts", "metrics-listen takeover-socket shutdown-delay shutdown-timeout"},
 		enrollmentFlags,
 	},
 	"dona setup": {
@@ -90,8 +109,10 @@ var flagGroups = map[string][]helpGroup{
 		{"Rollouts", "wait supersede retry dry-run run"},
 	},
 	"dona rollout start": {
-		{"Rollout", "canary stable watch supersede retry dry-run run"},
-		stepFlags, gateFlags, thresholdFlags, checkFlags, checkTimingFlags,
+		{commonFlags, "canary stable watch rehearse dry-run"},
+		stepFlags,
+		{"Other rollouts and dry runs", "supersede retry run"},
+		gateFlags, thresholdFlags, checkFlags, checkTimingFlags,
 	},
 	"dona rollout replay": {{"Replay", "file run env"}, checkFlags, checkTimingFlags},
 	"dona deploy start": {

@@ -52,11 +52,19 @@ func TestLongListsAreGrouped(t *testing.T) {
 
 func checkGroups[T any](t *testing.T, path string, groups []helpGroup, sections []section[T]) {
 	t.Helper()
+	var common []string
+	if len(groups) > 0 && groups[0].title == commonFlags {
+		common = strings.Fields(groups[0].names)
+	}
 	for i, s := range sections {
+		var want []string
+		if i < len(groups) {
+			want = slices.DeleteFunc(strings.Fields(groups[i].names), func(name string) bool { return i > 0 && slices.Contains(common, name) })
+		}
 		switch {
 		case len(s.items) > maxUngrouped, len(groups) > 0 && i == len(groups):
 			t.Errorf("%s --help has %d entries under %q; group them in help_groups.go", path, len(s.items), s.title)
-		case i < len(groups) && len(s.items) != len(strings.Fields(groups[i].names)):
+		case i < len(groups) && len(s.items) != len(want):
 			t.Errorf("%s: the group %q has an unknown or repeated name", path, s.title)
 		}
 	}
@@ -84,6 +92,9 @@ func TestHelpBeginsWithAnExampleAndListsEveryFlag(t *testing.T) {
 		if strings.HasPrefix(c.Long, c.Short) {
 			t.Errorf("%s --help repeats its summary", path)
 		}
+		if c == root {
+			continue // it refers to the commands' help for the global options
+		}
 		for _, f := range append(flagList(c.LocalFlags()), flagList(c.InheritedFlags())...) {
 			if !regexp.MustCompile(`(?m)^  (-\w,|   ) --` + f.Name + ` `).MatchString(help) {
 				t.Errorf("%s --help does not list --%s", path, f.Name)
@@ -92,8 +103,35 @@ func TestHelpBeginsWithAnExampleAndListsEveryFlag(t *testing.T) {
 	}
 }
 
+func TestHelpFitsOneScreenAndNamesEveryCommand(t *testing.T) {
+	help := helpOf(t, "dona")
+	if lines := strings.Count(help, "\n"); lines > 50 {
+		t.Errorf("dona --help has %d lines", lines)
+	}
+	for line := range strings.Lines(help) {
+		if len(line) > helpWidth {
+			t.Errorf("this line wraps: %s", line)
+		}
+	}
+	for _, c := range commandTree().Commands() {
+		listed := regexp.MustCompile(`(  |, )` + c.Name() + `(  |,|\n)`)
+		if !c.Hidden && !listed.MatchString(help) {
+			t.Errorf("dona --help does not name %s", c.Name())
+		}
+	}
+}
+
+func TestLongHelpBeginsWithTheCommonFlags(t *testing.T) {
+	for path, first := range map[string]string{"dona run": "variant", "dona proxy": "listen", "dona rollout start": "canary"} {
+		before, _, found := strings.Cut(helpOf(t, path), "\nCommon flags:\n      --"+first+" ")
+		if !found || strings.Contains(before, ":\n      --") {
+			t.Errorf("%s --help does not begin its flags with the common ones", path)
+		}
+	}
+}
+
 func TestHelpShowsHowToRelease(t *testing.T) {
-	order := regexp.MustCompile(`(?s)dona-host .*\nRelease:\n  run .*\nBuild records:\n.*\nExit codes: `)
+	order := regexp.MustCompile(`(?s)dona-host .*\n  run .*\n  rollout .*\nMore commands:\n.*\nExit codes: `)
 	if help := helpOf(t, "dona"); !order.MatchString(help) {
 		t.Errorf("dona --help does not match %s:\n%s", order, help)
 	}
