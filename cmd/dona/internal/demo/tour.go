@@ -29,7 +29,7 @@ const (
 
 func (t *tour) acts() []act {
 	return []act{
-		t.openShop, t.callServices, t.setFlag, t.chooseStrategy, t.failHealthCheck, t.dropAnalysis,
+		t.openShop, t.callServices, pythonService{tour: t}.play, t.setFlag, t.chooseStrategy, t.failHealthCheck, t.dropAnalysis,
 		t.releaseBad, t.releaseGood, t.loseRegion, t.rotateProxies, t.audit,
 	}
 }
@@ -37,7 +37,7 @@ func (t *tour) acts() []act {
 func (t *tour) openShop(ctx context.Context) error {
 	t.story.line(t.story.style.Bold("Dodona tour") + ": a control plane (the host) decides where each request goes, and plugins extend it.")
 	t.story.line("Everything runs on this machine. Each line marked ok is measured, mostly by the servers themselves.")
-	t.story.chapter("1. Three services in two regions call each other through the SDK, with mTLS")
+	t.story.chapter("1. Services in two regions call each other with mTLS, in Go and in Python")
 	if err := t.startSecuredHost(ctx); err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func (t *tour) openShop(ctx context.Context) error {
 			return err
 		}
 	}
-	t.story.tell("an order goes %s -> %s -> %s; each has a process in %s and one in %s", front, service, payments, euRegion, usRegion)
+	t.story.tell("an order goes %s -> %s -> %s; each uses the Go SDK, and runs in %s and %s", front, service, payments, euRegion, usRegion)
 	return backoff.Sleep(ctx, time.Until(t.auditFrom)) // every order must be in the audited period
 }
 

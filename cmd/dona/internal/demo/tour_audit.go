@@ -27,6 +27,7 @@ func (t *tour) audit(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	served := t.sidecarCalls + counted.sum(where{}, func(r reading) int { return r.Confirmed })
 	if err := os.Link(t.path("host", "data", keyFile), t.path(keyFile)); err != nil {
 		return err
 	}
@@ -42,7 +43,7 @@ func (t *tour) audit(ctx context.Context) error {
 		if err != nil {
 			return fatalError{err}
 		}
-		c := recordsMatch(report, counted)
+		c := recordsMatch(report, served)
 		return need(c.OK, "%s", c.Text)
 	})
 	if err != nil {
@@ -60,7 +61,7 @@ func (t *tour) audit(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t.story.check(recordsMatch(report, counted))
+	t.story.check(recordsMatch(report, served))
 	t.story.check(boundaryProven(report, t.ips[euRegion] != t.ips[usRegion]))
 	if len(t.story.failed) > 0 {
 		return nil // the files stay with the logs

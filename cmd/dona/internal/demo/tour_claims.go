@@ -124,13 +124,12 @@ func rotated(used []string, carried map[string]int, live ...string) Claim {
 }
 
 // recordsMatch compares the successful calls in the signed records with the servers' own counts.
-func recordsMatch(r *residencyreport.Report, m measurement) Claim {
+func recordsMatch(r *residencyreport.Report, served int) Claim {
 	var recorded uint64
 	for _, f := range r.Flows {
 		recorded += f.Count - f.Failed
 	}
-	served := uint64(m.sum(where{}, func(r reading) int { return r.Confirmed }))
-	return Claim{r.Verified && served > 0 && recorded == served,
+	return Claim{r.Verified && served > 0 && recorded == uint64(served),
 		fmt.Sprintf("the signed records have %d successful calls, and the servers counted %d", recorded, served)}
 }
 

@@ -56,6 +56,9 @@ func TestTourClaims(t *testing.T) {
 	records := func(verified bool, count, failed uint64) *residencyreport.Report {
 		return &residencyreport.Report{Verified: verified, Flows: []residencyreport.Flow{{Count: count, Failed: failed}}}
 	}
+	python := func(sent int, eu, us string, plaintext int) Claim {
+		return pythonServed(batch{sent: sent}, map[string]string{euRegion: eu, usRegion: us}, plaintext)
+	}
 	type totals = residencyreport.Totals
 	proven := func(sums totals, withNetworks bool) Claim {
 		return boundaryProven(&residencyreport.Report{Verified: true, Totals: sums}, withNetworks)
@@ -74,6 +77,12 @@ func TestTourClaims(t *testing.T) {
 		"denial": {othersDenied(403, 403), map[string]Claim{
 			"plaintext is admitted":       othersDenied(200, 403),
 			"another service is admitted": othersDenied(403, 200),
+		}},
+		"python": {python(2, "eu-west edge\n", "us-east edge\n", 403), map[string]Claim{
+			"a call leaves its region": python(2, "", "eu-west edge\nus-east edge\n", 403),
+			"a call has no identity":   python(2, "eu-west None\n", "us-east edge\n", 403),
+			"a call is not logged":     python(3, "eu-west edge\n", "us-east edge\n", 403),
+			"plaintext is admitted":    python(2, "eu-west edge\n", "us-east edge\n", 200),
 		}},
 		"flag": {flagReachedSome(flaggedUsers(0, 24), flaggedUsers(0, 24)), map[string]Claim{
 			"no user":           flagReachedSome(flaggedUsers(0, 0), flaggedUsers(0, 0)),
@@ -126,11 +135,11 @@ func TestTourClaims(t *testing.T) {
 			"the counts differ":      rotated(aroundB, map[string]int{"A": 6, "B": 0, "C": 5}, "A", "C"),
 			"a request fails":        rotated(aroundB[1:], map[string]int{"A": 5, "B": 0, "C": 6}, "A", "C"),
 		}},
-		"records": {recordsMatch(records(true, 305, 5), allHops.measurement), map[string]Claim{
-			"a call is missing": recordsMatch(records(true, 299, 0), allHops.measurement),
-			"a call is extra":   recordsMatch(records(true, 301, 0), allHops.measurement),
-			"not verified":      recordsMatch(records(false, 300, 0), allHops.measurement),
-			"both are empty":    recordsMatch(records(true, 0, 0), nil),
+		"records": {recordsMatch(records(true, 305, 5), 300), map[string]Claim{
+			"a call is missing": recordsMatch(records(true, 299, 0), 300),
+			"a call is extra":   recordsMatch(records(true, 301, 0), 300),
+			"not verified":      recordsMatch(records(false, 300, 0), 300),
+			"both are empty":    recordsMatch(records(true, 0, 0), 0),
 		}},
 		"boundary": {proven(totals{Bounded: 9, Inside: 9}, true), map[string]Claim{
 			"a crossing":    proven(totals{Bounded: 9, Inside: 8, Crossing: 1}, true),

@@ -44,6 +44,9 @@ type tour struct {
 	edges     map[string]*edgeClient // by region
 	closers   []func()
 
+	sidecars     []*spawn.Child // each dona run
+	sidecarCalls int            // the calls that their applications logged
+
 	auditFrom time.Time // the first whole second with the boundary
 }
 
@@ -235,7 +238,7 @@ func (t *tour) retire(ctx context.Context, match where) error {
 
 // exited returns an error if a process has exited that the tour did not stop.
 func (t *tour) exited() error {
-	children := []*spawn.Child{t.host}
+	children := append([]*spawn.Child{t.host}, t.sidecars...)
 	if t.proxy != nil {
 		children = append(children, t.proxy)
 	}

@@ -21,6 +21,17 @@ func tourProgram(t *testing.T) string {
 	return filepath.Join(spawntest.Build(t, "cmd/dona", "cmd/dona-host", "cmd/proxy-gateway"), "dona")
 }
 
+// onlyPython returns a directory that has python3, and no other program.
+func onlyPython(t *testing.T) string {
+	interpreter, err := exec.Command("python3", "-c", "import sys; print(sys.executable)").Output()
+	if err != nil {
+		t.Skip("missing tool: python3")
+	}
+	dir := t.TempDir()
+	systest.Must(t, os.Symlink(strings.TrimSpace(string(interpreter)), filepath.Join(dir, "python3")))
+	return dir
+}
+
 // decoy returns the address of a listener that no process may connect to.
 func decoy(t *testing.T) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -45,14 +56,15 @@ func decoy(t *testing.T) string {
 	return listener.Addr().String()
 }
 
-// TestTour runs it in the environment of a user who has a host, a proxy and no other program.
+// TestTour runs it in the environment of a user who has a host, a proxy and no other program than Python.
 func TestTour(t *testing.T) {
 	t.Parallel()
+	path := onlyPython(t)
 	program := tourProgram(t)
 	cmd := spawntest.Command(t, program, "tour", "--json")
 	other, home := decoy(t), t.TempDir()
 	cmd.Dir = home
-	cmd.Env = append(cmd.Env, "PATH=", "HOME="+home, "XDG_STATE_HOME="+home, "XDG_CACHE_HOME="+home, "XDG_CONFIG_HOME="+home,
+	cmd.Env = append(cmd.Env, "PATH="+path, "HOME="+home, "XDG_STATE_HOME="+home, "XDG_CACHE_HOME="+home, "XDG_CONFIG_HOME="+home,
 		"DONA_HOST="+other, "DONA_BOOTSTRAP="+other, "DONA_IDENTITY="+home, "DONA_API_TOKEN=wrong", "DONA_ZONE=elsewhere",
 		"HTTP_PROXY=http://"+other, "https_proxy=http://"+other, "NO_PROXY=", "no_proxy=", "SPIFFE_ENDPOINT_SOCKET=tcp://"+other)
 	var story bytes.Buffer
@@ -61,7 +73,7 @@ func TestTour(t *testing.T) {
 	t.Logf("%s", &story)
 	systest.Must(t, err)
 	for _, text := range []string{
-		"shop 200, checkout 200, payments 200", "are the same users", "now gets 100 of 100 US orders", "is ejected and gets 0 of 100",
+		"shop 200, checkout 200, payments 200", "Python logged 200 calls, 200 from", "are the same users", "now gets 100 of 100 US orders", "is ejected and gets 0 of 100",
 		"analysis/lost-orders (pid ", "v2 was ROLLED_BACK by the plugin alone", "v3 was PROMOTED", "100 of 100 EU orders fail",
 		"0 to servers in us-east", ", B 0, ", "the signed records have", "all processes have exited",
 	} {
@@ -96,7 +108,9 @@ func TestTour(t *testing.T) {
 
 func TestInterruptEndsTheTour(t *testing.T) {
 	t.Parallel()
-	spawntest.Command(t, tourProgram(t), "tour").Interrupted(t, "4. A bad canary", 10, 130, "dona: interrupted")
+	cmd := spawntest.Command(t, tourProgram(t), "tour")
+	cmd.Env = append(cmd.Env, "PATH=") // without Python, the tour continues
+	cmd.Interrupted(t, "4. A bad canary", 10, 130, "dona: interrupted")
 }
 
 func TestKilledTourLeavesNoProcess(t *testing.T) {

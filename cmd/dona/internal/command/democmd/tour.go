@@ -14,8 +14,9 @@ func tourCommand(a *cliapp.App) *cobra.Command {
 		Use:     "tour",
 		Short:   "See services, flags, plugins, releases, residency and a proxy pool at work",
 		Example: "  dona tour",
-		Long: `The tour starts a host with mTLS and three services in two regions. It sets a flag, uses
-a strategy, a probe and an analysis plugin, rolls back a bad canary and promotes a good one.
+		Long: `The tour starts a host with mTLS and four services in two regions. Three use the Go SDK, and
+one runs in Python behind dona run. It sets a flag, uses a strategy, a probe and an analysis
+plugin, rolls back a bad canary and promotes a good one.
 The EU then loses a service, and a proxy pool loses a proxy. It takes about a minute.
 
 Each step prints what it measured. If a result is wrong, the command prints the reason,
@@ -23,8 +24,9 @@ keeps its directory under $TMPDIR with the logs, and exits with 1. Otherwise it 
 the auditor's page and the signed records behind it, and prints the page's path.
 With --json, progress goes to stderr and the results to stdout.
 
-It requires dona-host and proxy-gateway next to dona, and no root. It uses free loopback
-ports, and ignores DONA_* and proxy variables, so it does not affect a host that you run.
+It requires dona-host and proxy-gateway next to dona, and no root. Without python3, it skips
+that service. It uses free loopback ports, and ignores DONA_* and proxy variables, so it
+does not affect a host that you run.
 Ctrl-C stops all its processes. On Linux, so does kill -9, which leaves the directory.`,
 		Args: cliapp.Args(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
