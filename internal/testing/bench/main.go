@@ -135,7 +135,7 @@ func run(name, file string) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", j.name, err)
 		}
-		title := heading(j, name != "")
+		title := heading(j)
 		fmt.Printf("%s%s%s\n(%.0f s)\n\n", title, table(rows), more, time.Since(begin).Seconds())
 		made[j.name] = title + excerpts[j.name].render(rows, more)
 	}
@@ -145,18 +145,18 @@ func run(name, file string) error {
 	if file == "" || strings.HasPrefix(name, fleetGroup) {
 		return nil
 	}
-	return write(file, made, name == "")
+	return write(file, made)
 }
 
-func heading(j job, named bool) string {
+func heading(j job) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "### %s: %s\n\n", j.name, j.does)
 	if strings.HasPrefix(j.name, fleetGroup) {
 		b.WriteString(madeBy(fleetCommand()))
 	} else if j.alone {
 		b.WriteString(madeBy("make bench-" + j.name))
-	} else if named {
-		b.WriteString(madeBy("make bench JOB=" + j.name))
+	} else {
+		b.WriteString(madeBy("make bench JOB=" + j.name + arguments()))
 	}
 	return b.String()
 }
@@ -198,9 +198,8 @@ const (
 	endMark   = "<!-- end of figures -->"
 )
 
-// write replaces the figures of the jobs that ran, and nothing else of the page. A run of all
-// standard jobs sets the page's machine, and their sections name only another one.
-func write(file string, made map[string]string, all bool) error {
+// write replaces the figures of the jobs that ran, and nothing else of the page.
+func write(file string, made map[string]string) error {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return err
@@ -211,30 +210,34 @@ func write(file string, made map[string]string, all bool) error {
 		return errors.New(file + " has no place for figures between its two marks")
 	}
 	parts := strings.Split(figures, "\n### ")
-	head := parts[0] + "\n"
 	for _, part := range parts[1:] {
 		name, _, _ := strings.Cut(part, ":")
 		if made[name] == "" {
 			made[name] = "### " + strings.TrimRight(part, "\n") + "\n\n"
 		}
 	}
-	if all {
-		head = "\nUnless noted, measured on " + machine() + ".\n\n"
-	}
 	var b strings.Builder
 	for _, j := range jobs {
-		section := made[j.name]
-		if strings.Contains(head, machine()) {
-			section = strings.Replace(section, madeBy("make bench JOB="+j.name), "", 1)
-		}
-		b.WriteString(section)
+		b.WriteString(made[j.name])
 	}
-	return os.WriteFile(file, []byte(before+beginMark+head+b.String()+endMark+after), 0o644)
+	return os.WriteFile(file, []byte(before+beginMark+"\n\n"+b.String()+endMark+after), 0o644)
 }
 
-// madeBy says what made figures, when and where.
+// madeBy names the command, the commit and the machine that made a section's figures.
 func madeBy(command string) string {
-	return fmt.Sprintf("Measured with `%s` on %s: %s.\n\n", command, time.Now().UTC().Format("2006-01-02"), machine())
+	commit, err := exec.Command("git", "rev-parse", "--short=8", "HEAD").Output()
+	if err != nil {
+		commit = []byte("unknown")
+	}
+	return fmt.Sprintf("Measured with `%s` at commit %s: %s.\n\n", command, strings.TrimSpace(string(commit)), machine())
+}
+
+// arguments returns the options that make passed to the jobs, as they appear in its command line.
+func arguments() string {
+	if args := os.Getenv("ARGS"); args != "" {
+		return " ARGS='" + args + "'"
+	}
+	return ""
 }
 
 func machine() string {
