@@ -80,6 +80,7 @@ dist-quick:
 
 .PHONY: run
 run: build ## run the tour: services with mTLS, a flag, plugins, two releases, residency and a proxy pool
+	@.ci/install python3 || true # without it, the tour skips one service
 	@$(BIN)/dona tour
 
 .PHONY: demo
@@ -302,8 +303,10 @@ proto: buf ## generate Go code from the .proto files
 	$(BUF) generate
 
 .PHONY: docs
-docs: ## generate the API, CLI and settings pages in docs/reference, and the schema of service files
+docs: ## generate the pages and tables in docs/reference, and the schema of service files
 	$(GO) run ./host/api/internal/apiref
+	UPDATE_DOCS=1 $(GO) test -count=1 -p 1 ./host ./host/config ./cmd/dona/internal/proxy ./cmd/proxy-gateway ./cmd/proxy-checker -run '^(TestReferenceTables|TestHost)$$'
+	UPDATE_DOCS=1 $(GO) -C cmd/dona-kube test -count=1 . -run '^TestReferenceTables$$'
 	UPDATE_SCHEMA=1 $(GO) test -count=1 ./host/api -run '^TestApplySchema$$'
 	UPDATE_DOCS=1 $(GO) test -count=1 ./cmd/dona/internal/cli -run '^TestThePageHasEveryCommand$$'
 	UPDATE_DOCS=1 $(GO) test -count=1 ./builtin -run '^TestThePageHasEveryOption$$'

@@ -3,6 +3,7 @@ package host
 import (
 	"context"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -26,3 +27,6 @@ func FindProxies(ctx context.Context, h *Host, all []*controlplanev1.ProxyStatus
 
 // Servers returns the servers of a host that is ready.
 func Servers(h *Host) (*grpc.Server, *httpserver.Server) { return h.grpc, h.http }
+
+// Metrics returns the host's registry.
+func Metrics(h *Host) *prometheus.Registry { return h.metrics }

@@ -12,9 +12,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
-	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -168,29 +165,6 @@ func httpGet(t *testing.T, config *tls.Config, url string) (code int, body strin
 	return resp.StatusCode, string(text)
 }
 
-// metricRow is a row of docs/reference/metrics.md: name, type, labels.
-var metricRow = regexp.MustCompile("(?m)^\\| `(dona_[a-z_]+)` \\| (counter|gauge|histogram) \\| ([^|]*) \\|")
-
-// labelsOf are the labels of each metric in Prometheus' text format, as the page
-// writes them; one that only histograms' buckets have is left out.
-func labelsOf(text string) map[string]string {
-	labels := map[string]string{}
-	for _, line := range regexp.MustCompile(`(?m)^(dona_\w+?)(?:_bucket|_sum|_count)?(?:\{(.*)\})? \S+$`).FindAllStringSubmatch(text, -1) {
-		var names []string
-		for _, pair := range regexp.MustCompile(`(\w+)="`).FindAllStringSubmatch(line[2], -1) {
-			if pair[1] != "le" {
-				names = append(names, "`"+pair[1]+"`")
-			}
-		}
-		slices.Sort(names)
-		labels[line[1]] = strings.Join(names, ", ")
-		if len(names) == 0 {
-			labels[line[1]] = "–"
-		}
-	}
-	return labels
-}
-
 // TestHost starts a host, uses each part of it, and compares what it exports
 // with the page of metrics.
 func TestHost(t *testing.T) {
@@ -210,29 +184,7 @@ func TestHost(t *testing.T) {
 	use(ctx, t, conn)
 
 	_, text := r.get("/metrics")
-	types := map[string]string{}
-	for _, m := range regexp.MustCompile(`(?m)^# TYPE (dona_\w+) (\w+)$`).FindAllStringSubmatch(text, -1) {
-		types[m[1]] = m[2]
-	}
-	page, err := os.ReadFile("../docs/reference/metrics.md")
-	check(t, err)
-	listed, labels := map[string]string{}, labelsOf(text)
-	for _, m := range metricRow.FindAllStringSubmatch(string(page), -1) {
-		listed[m[1]] = m[2]
-		if has, any := labels[m[1]]; any && has != m[3] {
-			t.Errorf("docs/reference/metrics.md lists the labels %s of %s, it has %s", m[3], m[1], has)
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(types)) {
-		if listed[name] != types[name] {
-			t.Errorf("docs/reference/metrics.md says of %s %q, it is a %s", name, listed[name], types[name])
-		}
-	}
-	for name, kind := range listed {
-		if types[name] == "" && kind != "" && !rare[name] {
-			t.Errorf("docs/reference/metrics.md lists %s, which the host does not export", name)
-		}
-	}
+	checkMetricsPage(t, host.Metrics(r.host), text)
 	if err := r.stop(); err != nil {
 		t.Error(err)
 	}
@@ -242,15 +194,6 @@ func TestHost(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(r.dir, "host.json")); !os.IsNotExist(err) {
 		t.Errorf("host.json after the stop: %v", err)
 	}
-}
-
-// rare are metrics that exist once something has gone wrong, or has upstreams.
-var rare = map[string]bool{
-	"dona_service_outage": true, "dona_notifications_total": true, "dona_variant_error_ratio": true, "dona_variant_latency_seconds": true,
-	"dona_plugin_exits_total": true, "dona_plugin_shed_total": true,
-	"dona_plugin_rejected_answers_total": true, "dona_plugin_log_lines_dropped_total": true,
-	"dona_pool_proxies": true, "dona_pool_source_entries": true, "dona_pool_excluded_proxies": true,
-	"dona_flag_type_errors_total": true,
 }
 
 // use makes the host do a bit of everything, so that every metric has a value.

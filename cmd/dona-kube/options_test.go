@@ -3,6 +3,8 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"github.com/dodona-project/dodona/internal/testing/doctable"
 )
 
 func TestInvalidOptions(t *testing.T) {
@@ -25,4 +27,12 @@ func TestInvalidOptions(t *testing.T) {
 			t.Errorf("%q: %v, want %q", line, err, want)
 		}
 	}
+}
+
+func TestReferenceTables(t *testing.T) {
+	o, err := parseOptions([]string{"--help"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	doctable.Check(t, doctable.Configuration, "## dona-kube", doctable.OfHelp(o.usage))
 }

@@ -31,7 +31,7 @@ func (c *checker) notReady() string {
 	return ""
 }
 
-// metrics shows what the session counts anyway. Names are in docs/pools/production.md.
+// metrics shows what the session counts anyway.
 type metrics struct{ *checker }
 
 func describe(name, help string, labels ...string) *prometheus.Desc {

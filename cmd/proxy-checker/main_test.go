@@ -11,7 +11,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/dodona-project/dodona/cmd/internal/startup"
-	"github.com/dodona-project/dodona/cmd/internal/startup/startuptest"
+	"github.com/dodona-project/dodona/internal/testing/doctable"
+	"github.com/dodona-project/dodona/internal/testing/doctable/metrictable"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -61,9 +62,9 @@ func TestUsage(t *testing.T) {
 	}
 }
 
-// TestPage: the page names every flag, variable and metric.
-func TestPage(t *testing.T) {
+func TestReferenceTables(t *testing.T) {
 	var help, none bytes.Buffer
 	run([]string{"-help"}, nil, &help, &none)
-	startuptest.Page(t, "../../docs/pools/production.md", help.String(), metrics{})
+	doctable.Check(t, doctable.Configuration, "## proxy-checker", doctable.OfHelp(help.String()))
+	doctable.Check(t, doctable.Metrics, "## proxy-checker", metrictable.Of(t, metrics{}))
 }

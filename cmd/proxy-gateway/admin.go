@@ -35,7 +35,7 @@ func (g *gateway) notReady() string {
 	return ""
 }
 
-// metrics shows what the gateway counts anyway. Names are in docs/pools/gateway.md.
+// metrics shows what the gateway counts anyway.
 type metrics struct{ *gateway }
 
 func describe(name, help string, labels ...string) *prometheus.Desc {

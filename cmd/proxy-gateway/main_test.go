@@ -12,14 +12,15 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/dodona-project/dodona/cmd/internal/startup"
-	"github.com/dodona-project/dodona/cmd/internal/startup/startuptest"
+	"github.com/dodona-project/dodona/internal/testing/doctable"
+	"github.com/dodona-project/dodona/internal/testing/doctable/metrictable"
 	"github.com/dodona-project/dodona/internal/testing/svidtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// The page names every flag, variable, key of the file and metric.
-func TestPage(t *testing.T) {
+// TestReferenceTables also requires that the reference names every key of the file.
+func TestReferenceTables(t *testing.T) {
 	var help, none bytes.Buffer
 	run([]string{"-help"}, nil, &help, &none)
 	// What the parser allows, by what it says of keys that it does not know.
@@ -33,11 +34,16 @@ func TestPage(t *testing.T) {
 	if len(lists) != 8 {
 		t.Errorf("%d lists of keys in\n%s", len(lists), errs.String())
 	}
-	var keys []string
+	documented := doctable.Section(t, doctable.Configuration, "### The gateway's file")
 	for _, m := range lists {
-		keys = append(keys, strings.Split(m[1], ", ")...)
+		for key := range strings.SplitSeq(m[1], ", ") {
+			if !strings.Contains(documented, key) {
+				t.Errorf("%s does not have the key %s", doctable.Configuration, key)
+			}
+		}
 	}
-	startuptest.Page(t, "../../docs/pools/gateway.md", help.String(), metrics{}, keys...)
+	doctable.Check(t, doctable.Configuration, "## proxy-gateway", doctable.OfHelp(help.String()))
+	doctable.Check(t, doctable.Metrics, "## proxy-gateway", metrictable.Of(t, metrics{}))
 }
 
 // Settings that do not hold end with the code of their kind, a text that says what to do,

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/config"
+	"github.com/dodona-project/dodona/internal/testing/doctable"
 )
 
 // load reads a file of that content, in a directory of its own.
@@ -308,25 +309,14 @@ func TestAllAtOnce(t *testing.T) {
 	}
 }
 
-// TestPage compares docs/reference/configuration.md with the table of settings.
-func TestPage(t *testing.T) {
-	page, err := os.ReadFile("../../docs/reference/configuration.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+func TestReferenceTables(t *testing.T) {
+	var rows doctable.Table
 	for _, s := range config.Settings() {
-		def := s.Default
-		if def == "" {
-			def = "(empty)"
-		}
-		row := fmt.Sprintf("| `%s` | `--%s` | `%s` | `%s` | %s |", s.Key, s.Flag, s.Env(), def, s.Help)
-		if !strings.Contains(string(page), row+"\n") {
-			t.Errorf("docs/reference/configuration.md lacks the row\n%s", row)
-		}
+		rows = append(rows, []string{doctable.Code(s.Key), doctable.Code("--" + s.Flag), doctable.Code(s.Env()), doctable.Code(s.Default), s.Help})
 	}
-	if got, want := strings.Count(string(page), "| `DONA_"), len(config.Settings()); got != want {
-		t.Errorf("docs/reference/configuration.md has %d settings, there are %d", got, want)
-	}
+	slices.SortFunc(rows, slices.Compare)
+	columns := doctable.Table{{"Key", "Flag", "Variable", "Default", "Description"}}
+	doctable.Check(t, doctable.Configuration, "## dona-host", append(columns, rows...))
 }
 
 func FuzzFile(f *testing.F) {

@@ -26,7 +26,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	}
 	m := &metrics{
 		observations: vec("dona_check_observations_total", "result", "Observations accepted by this host, by result."),
-		refused:      vec("dona_check_refused_total", "reason", "Observations rejected, by reason."),
+		refused:      vec("dona_check_refused_total", "reason", "Rejected observations, by reason: gone, overtaken, foreign, proxy, level, target, bad result."),
 		moves:        vec("dona_check_moves_total", "to", "Targets ejected or restored by this host."),
 		expired:      counter("dona_check_leases_expired_total", "Tasks reassigned after their lease expired."),
 		failures:     counter("dona_check_failures_total", "Reconciliations, claims and reports retried after a store error."),

@@ -58,17 +58,17 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, []string{label})
 	}
 	m := &metrics{
-		extractions: vec("dona_pool_extractions_total", "result", "Extraction requests handled by this host, by result."),
-		refused:     vec("dona_pool_reports_refused_total", "reason", "Runtime reports and outcome batches rejected, by reason."),
+		extractions: vec("dona_pool_extractions_total", "result", "Extractions served by this host, by result: given, short (fewer than requested), none, replayed, refused, or failed (store error or missing credential)."),
+		refused:     vec("dona_pool_reports_refused_total", "reason", "Rejected runtime reports and outcome batches, by reason: session (expired, or snapshot rejected or mismatched), overtaken (stale sequence number), conflict (same number, different content), invalid, unavailable."),
 		bytes: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "dona_pool_snapshot_bytes", Help: "Size of snapshots sent to workers, by form.", Buckets: prometheus.ExponentialBuckets(1<<10, 4, 8),
+			Name: "dona_pool_snapshot_bytes", Help: "Size of snapshots sent to workers, by form: full or delta.", Buckets: prometheus.ExponentialBuckets(1<<10, 4, 8),
 		}, []string{"form"}),
-		workers: prometheus.NewDesc("dona_pool_workers", "Workers across all hosts, by state.", []string{"state"}, nil),
+		workers: prometheus.NewDesc("dona_pool_workers", "Workers across all hosts, by state: live, refusing (rejected its last snapshot), leaving, silent (session expired).", []string{"state"}, nil),
 		proxies: prometheus.NewDesc("dona_pool_proxies", "Proxies of the configured upstreams, by state.", []string{"upstream", "state"}, nil),
-		denied:  prometheus.NewDesc("dona_pool_excluded_proxies", "Available proxies that a routing does not use, because they have not passed its URL checks.", []string{"upstream", "routing"}, nil),
-		banned:  prometheus.NewDesc("dona_pool_banned_proxies", "Available proxies that at least one site bans.", []string{"upstream"}, nil),
+		denied:  prometheus.NewDesc("dona_pool_excluded_proxies", "Available proxies that a routing does not use, because they have not passed its URL checks. Absent while there are none.", []string{"upstream", "routing"}, nil),
+		banned:  prometheus.NewDesc("dona_pool_banned_proxies", "Available proxies that at least one site bans, across all hosts. Without a pool, it is 0 for (none).", []string{"upstream"}, nil),
 		entries: prometheus.NewDesc("dona_pool_source_entries", "Entries in the last good list that this host read, by result.", []string{"upstream", "result"}, nil),
-		drains:  prometheus.NewDesc("dona_pool_drains", "Drains in progress, by stage.", []string{"stage"}, nil),
+		drains:  prometheus.NewDesc("dona_pool_drains", "Drains in progress across all hosts, by stage: pending, or bound (to a snapshot without the proxy).", []string{"stage"}, nil),
 		age:     prometheus.NewDesc("dona_pool_snapshot_age_seconds", "Age of the oldest current snapshot acknowledged by a live worker.", nil, nil),
 	}
 	for _, result := range []string{extractedAll, extractedSome, extractedAgain, extractedNone, extractedRefused, extractedFailed} {

@@ -29,7 +29,7 @@ func newMetrics(reg prometheus.Registerer, plane string) (*metrics, error) {
 		registrations: counter("registrations_total", "Registrations accepted: new, back (resumed an existing lease) or takeover (replaced an open stream).", "kind"),
 		beats:         counter("heartbeats_total", "Heartbeats: renewed, replayed (ignored), late (lease expired) or flood (rate limited).", "result"),
 		ended:         counter("leases_ended_total", "Leases that ended, by reason.", "reason"),
-		freezes:       counter("freezes_total", "Times that endpoint removal was suspended, by reason.", "reason"),
+		freezes:       counter("freezes_total", "Times that endpoint removal was suspended, by reason: restart (startup grace period), mass expiry (too many leases expired together) or paused (the host or its store was stalled or unavailable).", "reason"),
 		held:          gauge("leases_held", "Expired leases retained while removal is suspended, as of the last sweep."),
 		streams:       gauge("streams", "Registration streams that this host serves."),
 	}

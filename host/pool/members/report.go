@@ -46,7 +46,7 @@ func (m *Monitor) logChanges(before, after *census) {
 	}
 }
 
-var membersDesc = prometheus.NewDesc("dona_pool_members", "Gateways and external checkers, by kind and state.", []string{"kind", "state"}, nil)
+var membersDesc = prometheus.NewDesc("dona_pool_members", "Gateways and external checkers across all hosts, by state: running, stopped, silent or missing.", []string{"kind", "state"}, nil)
 
 // Describe implements prometheus.Collector.
 func (m *Monitor) Describe(ch chan<- *prometheus.Desc) { ch <- membersDesc }

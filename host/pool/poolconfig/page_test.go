@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/spec/strict"
+	"github.com/dodona-project/dodona/internal/testing/doctable"
 )
 
 // keys are the paths of all keys that Render can write, which are all that Parse
@@ -70,41 +71,38 @@ func TestRenderKnowsEveryKey(t *testing.T) {
 	}
 }
 
-// TestThePageHasEveryKey compares docs/pools/production.md with the keys, and parses
-// its examples and those of the guide.
-func TestThePageHasEveryKey(t *testing.T) {
-	raw, err := os.ReadFile("../../../docs/pools/production.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	page := string(raw)
+func TestTheReferenceHasEveryKey(t *testing.T) {
 	all := map[string]bool{}
 	keys(reflect.TypeFor[document](), "", all)
+	var tables string
 	for key := range all {
 		section, rest, _ := strings.Cut(key, ".")
-		_, table, ok := strings.Cut(page, "\n### `"+section+"`\n")
-		table, _, _ = strings.Cut(table, "\n##")
+		table := doctable.Section(t, doctable.Configuration, "### `"+section+"`")
+		tables += table
 		last := rest[strings.LastIndexByte(rest, '.')+1:]
 		row := strings.NewReplacer("upstreams.", "upstreams[].", "targets.", "targets[].").Replace(rest)
-		if !ok || !strings.Contains(table, "`"+row+"`") && !strings.Contains(table, ", `"+last+"` |") {
-			t.Errorf("docs/pools/production.md has no row for %s", key)
+		if !strings.Contains(table, "`"+row+"`") && !strings.Contains(table, ", `"+last+"` |") {
+			t.Errorf("%s has no row for %s", doctable.Configuration, key)
 		}
 	}
 	for _, d := range []time.Duration{DefaultTTL, DefaultSourceEvery, DefaultWait, DefaultTargetEvery, DefaultSafetyMargin, DefaultSnapshotValidity, DefaultSessionTTL, DefaultMaxStaleAge} {
-		if !strings.Contains(page, "| `"+strict.Short(d)+"` |") {
-			t.Errorf("docs/pools/production.md has no default of %s", strict.Short(d))
+		if !strings.Contains(tables, "| `"+strict.Short(d)+"` |") {
+			t.Errorf("%s has no default of %s", doctable.Configuration, strict.Short(d))
 		}
 	}
-	guide, err := os.ReadFile("../../../docs/pools/production.md")
+}
+
+func TestTheManualsExamplesAreValid(t *testing.T) {
+	page, err := os.ReadFile("../../../docs/pools/production.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	examples := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(page+string(guide), -1)
+	examples := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(string(page), -1)
 	if len(examples) == 0 {
 		t.Error("docs/pools/production.md has no example")
 	}
 	for _, e := range examples {
-		if c, err := Parse("proxy-pools.md", e[1]); err != nil || len(c.Warnings()) > 0 {
+		if c, err := Parse("production.md", e[1]); err != nil || len(c.Warnings()) > 0 {
 			t.Errorf("the example has problems: %v %v", err, c.Warnings())
 		}
 	}

@@ -17,12 +17,12 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
-	requestsDesc       = desc("dona_pool_requests_total", "Gateway requests that this host counted, by the upstream of their last attempt.", "upstream", "result")
-	attemptsDesc       = desc("dona_pool_attempts_total", "Attempts through proxies that this host counted.", "upstream", "result")
+	requestsDesc       = desc("dona_pool_requests_total", "Gateway requests that this host counted, by result: served, rejected, refused or failed. The upstream is that of the last attempt, (none) without one, or (other) after the first 100.", "upstream", "result")
+	attemptsDesc       = desc("dona_pool_attempts_total", "Attempts through proxies that this host counted, by result: ok, refused or failed.", "upstream", "result")
 	bansDesc           = desc("dona_pool_bans_total", "Bans that this host counted.", "upstream")
-	bytesDesc          = desc("dona_pool_bytes_total", "Bytes of the gateway requests that this host counted.", "upstream", "direction")
-	latencyDesc        = desc("dona_pool_latency_seconds", "Time until a successful attempt had response headers or a tunnel.", "upstream")
-	clientRequestsDesc = desc("dona_pool_client_requests_total", "Gateway requests that this host counted, by client.", "client")
+	bytesDesc          = desc("dona_pool_bytes_total", "Bytes of the gateway requests that this host counted, by direction: up or down.", "upstream", "direction")
+	latencyDesc        = desc("dona_pool_latency_seconds", "Time until a successful attempt had response headers or a tunnel. Its only bucket is +Inf, so use it for the mean.", "upstream")
+	clientRequestsDesc = desc("dona_pool_client_requests_total", "Gateway requests that this host counted, for the first 100 clients since it started, and (other). With pool.store_names off, the client is (hidden).", "client")
 	clientBytesDesc    = desc("dona_pool_client_bytes_total", "Bytes of the gateway requests that this host counted, in both directions, by client.", "client")
 	droppedDesc        = desc("dona_pool_outcomes_dropped_total", "Outcomes that this host found to be missing from the totals.")
 )

@@ -16,7 +16,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 			Name: "dona_rollouts_live", Help: "Rollouts in progress across all hosts.",
 		}),
 		alarms: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "dona_rollout_alarms", Help: "Services whose release has an alarm.",
+			Name: "dona_rollout_alarms", Help: "Services whose release has an alarm, including a notice.",
 		}),
 		failures: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "dona_rollout_tick_failures_total", Help: "Rollout reconciliations that failed on a store error and are retried.",

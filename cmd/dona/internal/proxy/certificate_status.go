@@ -58,7 +58,7 @@ func (s *Server) reportCertificates(ctx context.Context) {
 }
 
 var expiryDesc = prometheus.NewDesc("dona_proxy_certificate_expiry_timestamp_seconds",
-	"When the listener's certificate expires; 0 if there is none yet.", []string{"domain"}, nil)
+	"When the listener's certificate expires; 0 if there is none yet. The domain is empty for --tls-cert.", []string{"domain"}, nil)
 
 // expiryCollector has a series for each name that is served now.
 type expiryCollector struct{ server *Server }
