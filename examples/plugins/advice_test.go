@@ -10,7 +10,8 @@ const scriptDriver = `
 import contextlib, io, json, os, random, re, sys
 
 with open(sys.argv[1]) as guide:
-    script = compile(re.search("python\n(#!.*?)\n` + "```" + `", guide.read(), re.S)[1], "failures.py", "exec")
+    section = guide.read().split("## Let your check decide alone")[1]
+script = compile(re.search("python\n(#!.*?)\n` + "```" + `", section, re.S)[1], "failures.py", "exec")
 os.environ["DONA_CHECK_COMPARISON_FILE"] = "comparison.json"
 random.seed(1)
 

@@ -17,7 +17,7 @@ import (
 //
 // Refusals: Invalid; NotFound when the service or its rollout does not exist;
 // Precondition when the state does not allow the verb: the table in
-// docs/releases/how-it-decides.md. LIFT_QUARANTINE needs no rollout.
+// docs/reference/api-control-plane.md. LIFT_QUARANTINE needs no rollout.
 func (c *Controller) Control(ctx context.Context, actor string, req *donav1.ControlRolloutRequest) (*donav1.RolloutStatus, error) {
 	if err := CheckControl(req); err != nil {
 		return nil, err

@@ -28,7 +28,7 @@ func (w *writer) actions() {
 	}
 	w.line("")
 	w.line("¹ Rejected if the canary has no eligible endpoint. ² Rejected while a check reports BREACH.")
-	w.line("ABORT and ROLLBACK assume that [stable can serve](../releases/how-it-decides.md#when-the-old-version-cannot-serve).")
+	w.line("ABORT and ROLLBACK assume that [stable can serve](../releases/failures.md#deferred-rollbacks).")
 	w.line("APPROVE requires a step that is awaiting approval.")
 	w.line("LIFT_QUARANTINE works in any state, if the variant is quarantined.")
 	w.line("")

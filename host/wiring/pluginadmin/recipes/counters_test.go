@@ -76,7 +76,7 @@ func findInManual(t *testing.T, page, pattern string) []string {
 func rollOutCounters(t *testing.T, server string, app *counters, lag uint32) {
 	ratio := findInManual(t, "plugins/analyses.md", "(?s)\n## prometheus\n.*?```json\n(.*?)```")[1]
 	r := startChecks(t, "prometheus: {}", ratio, server, nil)
-	example := findInManual(t, "during-traffic.md", `--max failed=0 --query-delay failed=30s \\\n *--query 'failed=(.*)'`)
+	example := findInManual(t, "releases/checks.md", `query: (.*jobs_failed_total.*)\n +max: 0\n +delay: 30s\n`)
 	jobs := r
 	jobs.query = &donav1.AnalysisQuery{Name: "failed", Provider: "prometheus", PrometheusUrl: server, Query: example[1], DelaySeconds: 30 + lag, TimeoutMs: 60_000}
 	r.query.DelaySeconds += lag

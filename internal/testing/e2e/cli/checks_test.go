@@ -134,7 +134,7 @@ func (b *checkBench) brokenUpgrades() {
 	b.mustPrint(0, "the running version fails, and the new one passes", "dona plugin cluster rollback smoke")
 
 	b.settle(install("up", "echo >>"+b.Path("probed")))
-	b.Write("probe.yaml", b.codeBlock("docs/releases/checks.md", "yaml"))
+	b.Write("probe.yaml", b.blocksUnder(checksPage, "Dry run", "yaml")[0])
 	b.mustPrint(0, "add --run probe", "dona apply -f probe.yaml --dry-run")
 	b.mustPrint(0, "check     probe, for web v6\nverdict   PASS", "dona apply -f probe.yaml --dry-run --run probe")
 	b.Write("cart.yaml", "service: web\npolicy: {probe: {plugin: http, config: {allow: [loopback]}}}\n")

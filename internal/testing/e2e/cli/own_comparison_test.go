@@ -51,8 +51,7 @@ func TestScriptDecidesOnAnAdvisoryComparison(t *testing.T) {
 	s := newSandbox(t, "python3")
 	s.startMTLSHost("web")
 	s.setenv("DONA_PLUGIN_DIR=cluster/plugins")
-	const guide = "docs/releases/checks.md"
-	s.Write("failures.py", s.codeBlock(guide, "python"))
+	s.Write("failures.py", s.blocksUnder(checksPage, "Let your check decide alone", "python")[0])
 	s.sh("dona plugin install --exec failures failures.py")
 	s.serveThreeVersions()
 
@@ -61,7 +60,7 @@ func TestScriptDecidesOnAnAdvisoryComparison(t *testing.T) {
 	s.expectFailure(start+" --provider failures=exec", "ended ROLLED_BACK: failures: exit code 2")
 
 	// The approval keeps the step open until the built-in plugin has proven the difference.
-	_, settings, _ := strings.Cut(s.page(guide), "```yaml\nrollout:\n  auto: true\n")
+	_, settings, _ := strings.Cut(s.page(checksPage), "```yaml\nrollout:\n  auto: true\n")
 	settings, _, _ = strings.Cut(settings, "```")
 	s.Write("web.yaml", "service: web\nvariant: v3\nrollout:\n  steps: [{percent: 50, approve: true}, 100]\n  step: 3s\n"+settings)
 	s.sh("dona apply -f web.yaml; dona export web >exported.yaml; dona diff -f exported.yaml; dona diff -f web.yaml")

@@ -3,7 +3,7 @@
 package cli
 
 import (
-	"io"
+	"fmt"
 	"net/http"
 	"regexp"
 	"strings"
@@ -13,24 +13,31 @@ import (
 	"github.com/dodona-project/dodona/internal/testing/systest"
 )
 
-var guideBlock = regexp.MustCompile("(?ms)^```(sh|yaml)\n(.*?)^```")
+const checksPage = "docs/releases/checks.md"
 
-// guideSite is the service web as the release guides assume it, with short steps and without
-// systemd. v1 serves, and v2 lacks the page /cart.
+// blocksUnder returns the code blocks of one language in a section of a page.
+func (s *sandbox) blocksUnder(page, heading, language string) []string {
+	var blocks []string
+	for _, match := range regexp.MustCompile("(?ms)^```"+language+"\n(.*?)^```").FindAllStringSubmatch(s.section(page, heading), -1) {
+		blocks = append(blocks, match[1])
+	}
+	if len(blocks) == 0 {
+		s.Fatalf("%s has no %s under %q", page, language, heading)
+	}
+	return blocks
+}
+
+// guideSite is the service web with visitors and short steps, for the commands that the pages
+// name without showing them. v1 serves, and v2 lacks the page /cart.
 type guideSite struct {
 	*sandbox
 	instances map[string]*process
-	localize  *strings.Replacer
 }
 
 func newGuideSite(t *testing.T) *guideSite {
 	s := newSandbox(t, "python3", "curl")
 	s.startMTLSHost("web")
-	prometheus := systest.Serve(s, func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = io.WriteString(w, `{"status":"success","data":{"resultType":"scalar","result":[0,"0.4"]}}`)
-	})
-	g := &guideSite{s, map[string]*process{}, strings.NewReplacer("\\\n", "", "127.0.0.1:9090", prometheus,
-		"runuser -u dona-host -- ", "", "/var/lib/dona/", "cluster/", "/etc/dona/", "")}
+	g := &guideSite{s, map[string]*process{}}
 	s.sh("mkdir v1 v2; echo cart >v1/cart")
 	g.run("v1")
 	s.sh("dona rollout watch web --variant v1")
@@ -47,33 +54,10 @@ func (g *guideSite) run(variant string) {
 	g.instances[variant] = p
 }
 
-// follow runs the commands of a guide's sections, and appends their YAML to web.yaml.
-func (g *guideSite) follow(guide string, headings ...string) {
-	for _, heading := range headings {
-		text := g.localize.Replace(g.section("docs/guides/"+guide, heading))
-		for _, block := range guideBlock.FindAllStringSubmatch(text, -1) {
-			if block[1] == "yaml" {
-				g.Write("web.yaml", g.read("web.yaml")+block[2])
-				continue
-			}
-			for line := range strings.Lines(block[2]) {
-				g.execute(strings.TrimSpace(line))
-			}
-		}
-	}
-}
-
-func (g *guideSite) execute(line string) {
-	if variant, ok := strings.CutPrefix(line, "systemctl enable --now web@"); ok {
-		g.run(variant)
-		return
-	}
-	_, want, _ := strings.Cut(line, "# prints ")
-	code := 0
-	if text, fails := strings.CutSuffix(want, " and exits 1"); fails {
-		want, code = text, 1
-	}
-	g.mustPrint(code, want, line)
+func (g *guideSite) releaseAgain(variant string) {
+	g.mustPrint(0, "the quarantine of "+variant+" is lifted", "dona rollout lift web "+variant)
+	g.run(variant)
+	g.mustPrint(0, "PROMOTED", "dona rollout watch web --variant "+variant)
 }
 
 func TestGuidesAcceptADifference(t *testing.T) {
@@ -81,20 +65,32 @@ func TestGuidesAcceptADifference(t *testing.T) {
 	g.run("v2")
 	g.mustPrint(1, "returned 404", "dona rollout watch web --variant v2")
 	g.instances["v2"].expectExit(6)
-	g.follow("reasons.md", "Read the report")
-	g.follow("accept.md", "Accept a deliberate difference")
+	g.mustPrint(0, "ROLLED_BACK", "dona rollout list web")
+	g.mustPrint(0, "Difference: not-found", "dona rollout report web --variant v2")
+	g.mustPrint(0, "the quarantine is lifted", "dona rollout accept web --variant v2")
+	g.run("v2")
+	g.mustPrint(0, "PROMOTED", "dona rollout watch web --variant v2")
 }
 
-func TestGuidesAddACheck(t *testing.T) {
+func TestGuidesAddAQuery(t *testing.T) {
 	g := newGuideSite(t)
-	g.sh("dona export web >unchecked.yaml")
-	g.Write("smoke.sh", g.codeBlock("docs/releases/checks.md", "bash"))
-	g.follow("canary-checks.md", "Export the service's settings", "Add a smoke test", "Add a Prometheus query", "Try the checks", "Turn the checks on")
-	g.instances["v2"].expectExit(6)
+	prometheus := systest.Serve(g, func(w http.ResponseWriter, r *http.Request) {
+		value := "0"
+		if strings.Contains(r.FormValue("query"), "orders") {
+			value = "3"
+		}
+		fmt.Fprintf(w, `{"status":"success","data":{"resultType":"scalar","result":[0,%q]}}`, value)
+	})
+	queries := append(g.blocksUnder(checksPage, "Add a Prometheus query", "yaml"), g.blocksUnder(checksPage, "Keep checking after the promotion", "yaml")...)
+	g.Write("web.yaml", g.sh("dona export web")+"  analysis:\n"+strings.ReplaceAll(strings.Join(queries, ""), "127.0.0.1:9090", prometheus))
+	if out := g.sh("dona apply -f web.yaml --dry-run"); strings.Count(out, "verdict   PASS") != len(queries) {
+		t.Errorf("want %d checks that pass:\n%s", len(queries), out)
+	}
 
-	g.sh("cp v1/cart v2; dona apply -f unchecked.yaml") // the query's delay would lengthen each step
-	g.follow("accept.md", "Release a rejected version unchanged")
-	g.follow("canary-checks.md", "Adjust a check")
+	g.sh("cp v1/cart v2")
+	g.run("v2")
+	g.mustPrint(0, "PROMOTED", "dona rollout watch web --variant v2")
+	g.mustPrint(0, "new rollbacks", "dona rollout replay web -f web.yaml")
 
 	g.instances["v1"].signal(syscall.SIGTERM)
 	g.instances["v1"].expectExit(0)
@@ -113,7 +109,7 @@ func TestGuidesTryAnAbortedVersionAgain(t *testing.T) {
 	g.instances["v2"].expectExit(6)
 
 	g.sh("dona apply -f quick.yaml")
-	g.follow("accept.md", "Release a rejected version unchanged")
+	g.releaseAgain("v2")
 	g.mustPrint(0, "first run: dona rollout rollback web --to v1", "dona rollout watch web --variant v1")
 	g.sh("dona store check")
 }
@@ -126,23 +122,41 @@ func TestWatchReportsAServingVariantWithoutEndpoints(t *testing.T) {
 	g.mustPrint(0, "no eligible endpoint", "dona rollout watch web --variant v1")
 }
 
-// TestFirstReleaseGuides follows the first two pages with the default steps. The README shows the
-// same verdict, and adds its flag and its plugin to the same host.
+// The second page continues the first, which has the default steps.
 func TestFirstReleaseGuides(t *testing.T) {
-	s := newSandbox(t, "python3", "curl", "make", "script", "stty")
-	if s.command("/usr/bin/python3 -c 'import grpc, google.protobuf, cryptography'").Run() != nil {
-		t.Skip("missing tool: python3-grpcio")
-	}
-	const goodVersion = "\n## Release a good version\n"
-	start, rest, found := strings.Cut(s.page("docs/releases/first.md"), goodVersion)
-	if !found {
-		t.Fatalf("release.md has no heading %q", goodVersion)
-	}
-	readme := s.section("README.md", "Releases") + s.section("README.md", "Flags") + s.section("README.md", "Plugins")
-	s.RunOnTerminal("release.md, README.md and how-it-decides.md", start+readme+rest+s.page("docs/releases/how-it-decides.md"))
+	s := newSandbox(t, "python3", "curl", "script", "stty")
+	s.RunOnTerminal("first.md and how-it-decides.md", s.page("docs/releases/first.md")+s.page("docs/releases/how-it-decides.md"))
 }
 
 func TestFailedReleaseGuide(t *testing.T) {
 	s := newSandbox(t, "python3", "curl", "script", "stty")
-	s.RunOnTerminal("rollback.md", s.page("docs/releases/failures.md"))
+	s.RunOnTerminal("failures.md", s.page("docs/releases/failures.md"))
+}
+
+// The CI job requires a server, and runs in .ci/dist/acceptance.
+func TestControlGuide(t *testing.T) {
+	const page = "docs/releases/control.md"
+	s := newSandbox(t, "python3", "curl", "script", "stty")
+	s.RunOnTerminal(page, strings.Replace(s.page(page), s.section(page, "Run your tests before each release"), "", 1))
+}
+
+func TestRehearsalGuide(t *testing.T) {
+	s := newSandbox(t, "python3", "script", "stty")
+	s.RunOnTerminal("rehearsal.md", s.page("docs/releases/rehearsal.md"))
+}
+
+func TestChecksGuide(t *testing.T) {
+	s := newSandbox(t, "python3", "curl", "script", "stty")
+	s.Write("smoke.sh", s.codeBlock(checksPage, "bash")) // the page asks the reader to save it
+	s.RunOnTerminal(checksPage, s.page(checksPage))
+}
+
+func TestOwnTestsGuide(t *testing.T) {
+	s := newSandbox(t, "python3", "node", "script", "stty")
+	s.RunOnTerminal("tests.md", s.page("docs/releases/tests.md"))
+}
+
+func TestCompareGuide(t *testing.T) {
+	s := newSandbox(t, "script", "stty")
+	s.RunOnTerminal("compare.md", s.page("docs/releases/compare.md"))
 }

@@ -30,7 +30,7 @@ match (strtok($_SERVER['REQUEST_URI'], '?')) {
 `
 
 func TestNewUncaughtErrorWarns(t *testing.T) {
-	const secret, page = "planted-secret", "docs/releases/how-it-decides.md"
+	const secret = "planted-secret"
 	s := newSandbox(t, "php", "python3")
 	notifications := s.newMailbox()
 	host := s.startMTLSHost("web")
@@ -38,7 +38,7 @@ func TestNewUncaughtErrorWarns(t *testing.T) {
 	s.sh("mkdir v1 v2 v3")
 	s.Write("v1/index.php", fmt.Sprintf(phpShop, "", "render"))
 	s.Write("v2/index.php", fmt.Sprintf(phpShop, "\n\n", "draw"))
-	s.Write("errors.py", s.codeBlock(page, "python"))
+	s.Write("errors.py", s.blocksUnder(checksPage, "Use the evidence in a check", "python")[0])
 	const settings = "{service: web, rollout: {auto: true, steps: [{percent: 50, approve: true}, 100], step: 2s, evidence_wait: 1s%s}}"
 	s.sh("dona plugin install --exec errors errors.py; echo '%s' | dona apply -f -", fmt.Sprintf(settings, ""))
 	run := func(variant, directory string) *process {
@@ -89,7 +89,7 @@ func TestOwnCheckRunsAgainstBothVersions(t *testing.T) {
 	s := newSandbox(t, "curl", "jq")
 	s.startMTLSHost("web")
 	s.setenv("DONA_PLUGIN_DIR=cluster/plugins")
-	s.Write("api.sh", s.codeBlock("docs/releases/how-it-decides.md", "bash"))
+	s.Write("api.sh", s.blocksUnder(checksPage, "Use the evidence in a check", "bash")[0])
 	s.sh("dona plugin install --exec api api.sh")
 	for i, price := range []string{"1.35", "0", "0", "2"} {
 		s.register(fmt.Sprint("v", i+1), systest.Serve(s, func(w http.ResponseWriter, _ *http.Request) {
