@@ -17,10 +17,11 @@ func withFiles(page string) string {
 	return savedFile.ReplaceAllString(page, "\n```sh\nmkdir -p $$(dirname $1); cat >$1 <<'EOF'\n${2}EOF\n```")
 }
 
+// The page on mTLS continues the one on other languages.
 func TestGuideForAnyLanguage(t *testing.T) {
-	const page = "docs/services/mtls.md"
-	s := shell.New(t, "python3", "node", "curl", "redis-server")
-	s.RunBlocks(page, withFiles(s.Page(page)))
+	const first, second = "docs/services/other-languages.md", "docs/services/mtls.md"
+	s := shell.New(t, "python3", "curl", "redis-server", "redis-cli")
+	s.RunBlocks(first+" and "+second, withFiles(s.Page(first)+s.Page(second)))
 }
 
 func TestGuideToTheSDK(t *testing.T) {
