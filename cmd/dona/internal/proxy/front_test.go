@@ -61,7 +61,7 @@ func TestFrontServerRecipes(t *testing.T) {
 			})
 			c := startCluster(t, nil)
 			c.register("web", "v1", backend(t, nil, app.ServeHTTP))
-			p := c.proxy(strings.Fields(recipe(t, "dona proxy --listen 127.0.0.1:8080"))...)
+			p := c.proxy(strings.Fields(recipe(t, "headers:\n\n```sh\ndona proxy --listen 127.0.0.1:8080"))...)
 			front := freeAddress(t)
 			start(t, front, p.Listen)
 			checkFrontServer(t, front)

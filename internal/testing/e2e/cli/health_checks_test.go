@@ -5,5 +5,7 @@ package cli
 import "testing"
 
 func TestHealthChecksGuide(t *testing.T) {
-	newSandbox(t, "python3").runWalkthrough("docs/services/health.md", "")
+	const page = "docs/services/health.md"
+	s := newSandbox(t, "python3", "script", "stty")
+	s.RunOnTerminal(page, s.Page(page))
 }
