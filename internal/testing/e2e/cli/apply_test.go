@@ -11,11 +11,18 @@ import (
 	"github.com/dodona-project/dodona/internal/testing/systest"
 )
 
+func TestServiceFilesGuide(t *testing.T) {
+	const page = "docs/services/files.md"
+	s := newSandbox(t, "script", "stty")
+	s.Write("checkout.yaml", s.codeBlock(page, "yaml"))
+	s.RunOnTerminal(page, s.Page(page))
+}
+
 func TestDeclarativeGuide(t *testing.T) {
 	s := newSandbox(t)
 	example := s.codeBlock("docs/services/files.md", "yaml")
 	s.sh("mkdir -p config/team config/.git; echo broken >config/.git/ignored.yaml")
-	s.Write("config/team/web.yaml", strings.NewReplacer("checkout", "web", "\nvariant: v2", "\nvariant: v1").Replace(example))
+	s.Write("config/team/web.yaml", strings.ReplaceAll(example, "checkout", "web")+"variant: v1\n")
 	backend := systest.Serve(t, http.NotFound) + " --region eu-west"
 	s.startMTLSHost("web")
 	s.register("v1", backend)
@@ -24,11 +31,6 @@ func TestDeclarativeGuide(t *testing.T) {
 	s.mustPrint(0, "web: applied", "dona apply -f config --wait --reason commit-1a2b3c")
 	s.mustPrint(0, "web: unchanged", "dona diff -f config --prune")
 	s.mustPrint(0, "commit-1a2b3c", "dona attest fetch web --evidence --out report; cat report/*.json")
-	var commands string
-	for _, block := range shellBlock.FindAllStringSubmatch(s.page("docs/services/files.md"), -1) {
-		commands += strings.ReplaceAll(block[1], "checkout", "web")
-	}
-	s.mustPrint(0, "enables the flag", commands)
 	entries := s.status().AuditSequence
 	s.mustPrint(0, "web: unchanged", "dona export web | tee web.yaml | dona apply -f - --prune")
 	s.mustPrint(5, "- percent: 10%\n    + percent: 25%\n      variant: v2\n    impact: moves 15% of users", "sed s/10%/25%/ web.yaml | dona diff -f -")

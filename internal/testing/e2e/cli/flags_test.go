@@ -5,7 +5,6 @@ package cli
 import (
 	"os"
 	"os/exec"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -51,20 +50,9 @@ func (s *sandbox) currentFlags(client *dona.Client) *dona.Service {
 }
 
 func TestFlagsGuide(t *testing.T) {
-	s := newSandbox(t, "curl")
-	s.startMTLSHost("web")
-	s.registerVariants(s.dial("web"), "v1")
-	_, residency, _ := strings.Cut(s.page("docs/services/files.md"), "\n## Data residency\n")
-	residency, _, _ = strings.Cut(residency, "\n## ")
-	if residency == "" {
-		t.Fatal("the reference has no section on data residency")
-	}
-	var script string
-	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(s.page("docs/services/flags.md")+residency, -1) {
-		script += block[1]
-	}
-	local := strings.NewReplacer("127.0.0.1:7602", "$DONA_HTTP_LISTEN", "prod/", "cluster/", "checkout", "web")
-	s.mustPrint(0, `{"key":"dark","value":true,"variant":"true","reason":"TARGETING_MATCH"}`, local.Replace(script))
+	const page = "docs/services/flags.md"
+	s := newSandbox(t, "curl", "script", "stty")
+	s.RunOnTerminal(page, strings.ReplaceAll(s.Page(page), "127.0.0.1:7602", "$DONA_HTTP_LISTEN"))
 }
 
 func TestValueFlagCommands(t *testing.T) {
