@@ -27,6 +27,7 @@ func TestDocumentedCheck(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	_, page, _ = bytes.Cut(page, []byte("\n## Verify with openssl\n"))
 	var script bytes.Buffer
 	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllSubmatch(page, -1) {
 		script.Write(block[1])

@@ -134,7 +134,7 @@ func (d *deployment) verifyWithOpenSSL(dir string) {
 	t.Helper()
 	systest.Tool(t, "openssl")
 	script := `cp -R "$1" "$2"; cp host/data/attestation.pem "$2/public.pem"; cd "$2"` + "\n"
-	script += commandsUnder(t, []string{current.page(t, "docs/operations/audit.md")}, "Verify with openssl")
+	script += commandsUnder(t, []string{current.page(t, "docs/services/audit.md")}, "Verify with openssl")
 	out, err := d.Run("sh", "-euc", script, "sh", dir, t.TempDir()+"/report")
 	must(t, err)
 	if !strings.Contains(string(out), "Signature Verified") {

@@ -3,7 +3,6 @@
 package boundaries
 
 import (
-	"strings"
 	"testing"
 
 	"github.com/dodona-project/dodona/internal/testing/e2e/shell"
@@ -12,10 +11,12 @@ import (
 func TestGuide(t *testing.T) {
 	const page = "docs/services/residency.md"
 	s := shell.New(t, "python3", "curl", "script", "stty")
-	const nextStep = "\n## Catch an instance in the wrong region\n"
-	start, rest, found := strings.Cut(s.Page(page), nextStep)
-	if !found {
-		t.Fatalf("%s has no heading %q", page, nextStep)
-	}
-	s.RunOnTerminal(page+" and README.md", start+s.Section("README.md", "Services and residency")+rest)
+	s.RunOnTerminal(page, s.Page(page))
+}
+
+// The page's commands for openssl run in package sdk/attest.
+func TestAuditGuide(t *testing.T) {
+	const page = "docs/services/audit.md"
+	s := shell.New(t)
+	s.RunBlocks(page, s.Section(page, "Fetch and verify an attestation"))
 }
