@@ -2,12 +2,6 @@
 
 package cli
 
-import (
-	"github.com/dodona-project/dodona/internal/testing/e2e/shell"
-)
-
-var shellBlock = shell.Block
-
 // section returns the text under a second-level heading, or the whole page if heading is empty.
 func (s *sandbox) section(page, heading string) string { return s.Section(page, heading) }
 
