@@ -35,6 +35,7 @@ func (in *Input) predecessorFindings() []*finding {
 func (in *Input) hasReplaced() bool { return records.Promoted(in.Rollout) && !in.Past }
 
 // addPredecessor adds a finding about the predecessor to f, which is about the newest release.
+// Once that is promoted, it has replaced the fault, so f offers no way back for it.
 func (in *Input) addPredecessor(f, inherited *finding) {
 	first := inherited.evidence[:min(len(inherited.evidence), 1)]
 	if in.hasReplaced() {

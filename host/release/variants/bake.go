@@ -38,6 +38,8 @@ func (m *Manager) startBake(tx store.Tx, r *statev1.Rollout, forced bool) error 
 	b := &statev1.Bake{Settings: settings, RolloutId: r.Id, Replaced: spec.StableVariant, FallbackSinceMs: now, DeadlineMs: now + duration, Forced: forced}
 	b.OwnGate = comparegate.SelectedAsAdvisory(spec)
 	// With daily releases, one rarely used route would otherwise keep the same fallback for weeks.
+	// So once it has been kept for a whole bake time, the replaced variant takes its place, provided
+	// that it has served half of the most used routes.
 	mostlyUsed := 2*len(record.Evidence.GetUnused()) <= len(record.Evidence.GetUsual())
 	outdated := mostlyUsed && now-l.Bake.GetFallbackSinceMs() >= duration
 	if earlier := l.Bake; l.protects(spec.StableVariant) && !outdated {

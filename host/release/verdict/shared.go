@@ -145,7 +145,8 @@ func (in *Input) describe(f fault) string {
 	return text
 }
 
-// sharedProbe returns false for a symptom that the rollout does not watch.
+// sharedProbe returns false for a symptom that the rollout does not watch. Without
+// enough calls from before the rollout, nothing shows what is usual, so the canary is never paused.
 func (in *Input) sharedProbe(s classify.Symptom) (probe, bool) {
 	p, known := newProbe(s, in.Usual, in.Comparison.Accepted)
 	// A canary's links can lead to a missing file. Any other error on a route that never works,
