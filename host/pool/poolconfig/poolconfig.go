@@ -1,6 +1,6 @@
 // Package poolconfig parses, validates and renders the egress plane's configuration:
 // upstreams, their sources, routings and allocation. The host calls [Parse] on published
-// documents, and the CLI before it publishes one. See docs/pools/production.md for the keys.
+// documents, and the CLI before it publishes one. See docs/reference/configuration.md for the keys.
 //
 // It does no I/O, so the host resolves secrets and checks that strategies and probes exist.
 package poolconfig
