@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -30,6 +31,23 @@ func onlyPython(t *testing.T) string {
 	dir := t.TempDir()
 	systest.Must(t, os.Symlink(strings.TrimSpace(string(interpreter)), filepath.Join(dir, "python3")))
 	return dir
+}
+
+// expectReadmeLines requires the tour's lines that the README shows. Their numbers may differ.
+func expectReadmeLines(t *testing.T, story string) {
+	readme, err := os.ReadFile("../../../../README.md")
+	systest.Must(t, err)
+	shown := regexp.MustCompile(`(?m)^ok  .+`).FindAllString(string(readme), -1)
+	if len(shown) == 0 {
+		t.Error("the README shows no line of the tour")
+	}
+	number := regexp.MustCompile(`\d[\d,]*`)
+	story = number.ReplaceAllString(story, "N")
+	for _, line := range shown {
+		if !strings.Contains(story, number.ReplaceAllString(strings.TrimSuffix(line, "..."), "N")) {
+			t.Errorf("the tour does not print the README's line %q", line)
+		}
+	}
 }
 
 // decoy returns the address of a listener that no process may connect to.
@@ -81,6 +99,7 @@ func TestTour(t *testing.T) {
 			t.Errorf("the output lacks %q", text)
 		}
 	}
+	expectReadmeLines(t, story.String())
 	if lines := strings.Count(story.String(), "\n"); lines > 65 {
 		t.Errorf("the output has %d lines", lines)
 	}

@@ -34,3 +34,11 @@ func TestPluginPages(t *testing.T) {
 		})
 	}
 }
+
+func TestPluginInTheReadme(t *testing.T) {
+	s := newSandbox(t, "python3", "make", "script", "stty")
+	if s.command("/usr/bin/python3 -c 'import grpc, google.protobuf, cryptography'").Run() != nil {
+		t.Skip("missing tool: python3-grpcio")
+	}
+	s.RunOnTerminal("README.md", s.section("README.md", "Add a plugin to a running host"))
+}
