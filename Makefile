@@ -231,7 +231,11 @@ fuzz-short: ## run each fuzz target for 20 seconds
 .PHONY: bench
 bench: ## run the benchmarks and update docs/contributing/benchmarks.md; JOB=NAME runs one, with options in ARGS
 ifneq ($(JOB),verdict)
-	@.ci/install redis-server $(if $(filter fleet%,$(JOB)),etcd,$(if $(filter sidecar,$(JOB)),consul nginx,$(if $(filter refusals,$(JOB)),,caddy consul h2load haproxy nginx npm traefik wrk) microsocks tinyproxy))
+	@.ci/install redis-server $(if $(filter fleet%,$(JOB)),etcd,$(if $(filter sidecar reads,$(JOB)),consul nginx,$(if $(filter refusals,$(JOB)),,caddy consul h2load haproxy nginx npm traefik wrk) microsocks tinyproxy))
+endif
+ifeq ($(filter-out reads,$(JOB)),)
+	@.ci/install chromium curl
+	@$(MAKE) --no-print-directory $(UI_DEPS)
 endif
 	cd internal/testing/bench && $(GO) run . -job '$(JOB)' -write ../../../docs/contributing/benchmarks.md $(ARGS)
 

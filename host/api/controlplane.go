@@ -226,22 +226,6 @@ func reporter(ctx context.Context) service.Reporter {
 	return service.Reporter{Actor: actor(ctx), Service: authz.FromContext(ctx).Service()}
 }
 
-// GetAttestation returns a signed report of a service's audit chain, or of the
-// host's own.
-func (s *ControlPlane) GetAttestation(ctx context.Context, req *donav1.AttestationRequest) (*donav1.AttestationReply, error) {
-	signed, err := s.Attester.Attest(ctx, actor(ctx), audit.Question{
-		Chain: req.Service, FromUnix: req.FromUnix, ToUnix: req.ToUnix, FromSeq: req.FromSeq, Nonce: req.Nonce, MaxEntries: req.MaxEntries,
-		Evidence: req.IncludeEvidence,
-	})
-	if err != nil {
-		return nil, err
-	}
-	return &donav1.AttestationReply{
-		ReportJson: signed.Report, Signature: signed.Signature, SignerPublicKeyPem: s.Attester.Signer.PublicPEM(),
-		Evidence: signed.Evidence, Omitted: signed.Omitted,
-	}, nil
-}
-
 // SetFlag sets or deletes a flag.
 func (s *ControlPlane) SetFlag(ctx context.Context, req *donav1.SetFlagRequest) (*donav1.Empty, error) {
 	return &donav1.Empty{}, s.Plane.Flags.Set(ctx, actor(ctx), req)

@@ -38,7 +38,18 @@ func (s *declarativeServer) Diff(ctx context.Context, req *donav1.ApplyRequest) 
 }
 
 func (s *declarativeServer) Export(ctx context.Context, req *donav1.ExportRequest) (*donav1.ExportReply, error) {
-	return s.applier.Export(ctx, s.permissions(ctx), req)
+	caller := s.permissions(ctx)
+	reply, more, err := readBatch(ctx, "more_services", req.Service, req.MoreServices, pageReaders, func(name string) (*donav1.ExportReply, error) {
+		if err := caller.CheckService(name); err != nil {
+			return nil, err
+		}
+		return s.applier.Export(ctx, caller, &donav1.ExportRequest{Service: name, IncludeSecrets: req.IncludeSecrets})
+	})
+	if err != nil {
+		return nil, err
+	}
+	reply.More = more
+	return reply, nil
 }
 
 func (s *declarativeServer) permissions(ctx context.Context) apply.Caller {

@@ -50,7 +50,7 @@ func testInsights(t *testing.T, st store.Store) {
 	call(codes.OK, "ListServiceSummaries", `{"live_only":true}`, `"total":1`, `"endpoints":1`, `"flags":2`, id)
 	call(codes.OK, "ListServiceSummaries", `{"query":" WEB","page_size":2}`, `"web3","total":3`)
 	call(codes.OK, "ListServiceSummaries", `{"query":"web","page_token":"web3"}`, `[{"service":"web3","flags":1}],"total":3`)
-	call(codes.InvalidArgument, "ListServiceSummaries", `{"page_size":201}`)
+	call(codes.InvalidArgument, "ListServiceSummaries", `{"page_size":1001}`)
 	fatal(t, st.Update(ctx(t), store.Hard, func(tx store.Tx) error { return tx.Put("svc/web2/rollout", []byte{0xff}) }))
 	call(codes.OK, "ListServiceSummaries", `{}`, `"total":4`, "corrupt")
 

@@ -290,6 +290,7 @@ func TestReloadHasItsOwnCap(t *testing.T) {
 			donav1.Regions_SetRegion_FullMethodName,               // builds the snapshots of every service
 			donav1.Regions_DeleteRegion_FullMethodName,
 			donav1.Regions_GetAttestationIndex_FullMethodName, // reads every audit chain
+			donav1.ControlPlane_GetAttestation_FullMethodName, // signs the reports of many chains
 			donav1.Regions_ListRecentFlows_FullMethodName,
 			donav1.ResidencyReports_GetResidencyReport_FullMethodName,
 			donav1.Callers_ListMissingCallers_FullMethodName, // reads every caller

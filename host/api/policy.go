@@ -155,6 +155,13 @@ func checkEvaluation() Rule {
 	return r
 }
 
+// attestation allows time for the reports of many chains, each of which is a durable write.
+func attestation() Rule {
+	r := admin(Viewer, Deployer)
+	r.Cap = time.Minute
+	return r
+}
+
 // storeScan is for a slow call that reads the whole store.
 func storeScan() Rule {
 	r := admin()
@@ -211,7 +218,7 @@ var Policy = map[string]Rule{
 	donav1.ControlPlane_DeleteService_FullMethodName:    admin(Deployer),
 	donav1.ControlPlane_DeleteRelease_FullMethodName:    admin(Deployer),
 	donav1.ControlPlane_DeleteArtifact_FullMethodName:   admin(Deployer),
-	donav1.ControlPlane_GetAttestation_FullMethodName:   admin(Viewer, Deployer),
+	donav1.ControlPlane_GetAttestation_FullMethodName:   attestation(),
 
 	controlplanev1.CheckerControlPlane_RegisterChecker_FullMethodName:    {Roles: checkers, Object: "checker_id", MaxBytes: smallMessage, Rate: 100, Burst: 400},
 	controlplanev1.CheckerControlPlane_StreamCheckTasks_FullMethodName:   {Roles: checkers, Object: "checker_id", MaxBytes: smallMessage, Rate: 100, Burst: 400},

@@ -113,13 +113,18 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 	if s.Redact != nil {
 		reply.Policy = s.Redact(reply.Policy)
 	}
-	reply.Watchers, reply.Health.Alarms = s.watchers(name), s.alarmsFor(name)
-	reply.Health.Alarms = append(reply.Health.Alarms, s.Presence.MissingAlarmsOf(name)...)
-	if crossing != "" {
-		reply.Health.Alarms = append(reply.Health.Alarms, crossing)
-	}
+	reply.Watchers, reply.Health.Alarms = s.watchers(name), s.serviceAlarms(name, crossing)
 	s.addXDSStatus(reply, built)
 	return reply, built, nil
+}
+
+// serviceAlarms returns the alarms of a service's status. crossing may be empty.
+func (s *ControlPlane) serviceAlarms(service, crossing string) []string {
+	alarms := append(s.alarmsFor(service), s.Presence.MissingAlarmsOf(service)...)
+	if crossing != "" {
+		alarms = append(alarms, crossing)
+	}
+	return alarms
 }
 
 // alarmsFor returns the alarms that can explain a service's trouble. It omits those that name

@@ -29,15 +29,26 @@ func (s *syncServer) SyncEndpoints(ctx context.Context, req *donav1.SyncEndpoint
 }
 
 func (s *syncServer) ListSyncedEndpoints(ctx context.Context, req *donav1.ListSyncedEndpointsRequest) (*donav1.ListSyncedEndpointsReply, error) {
-	if err := checkSource(ctx, req.Source, req.Service); err != nil {
+	reply, more, err := readBatch(ctx, "more_services", req.Service, req.MoreServices, pageReaders, func(service string) (*donav1.ListSyncedEndpointsReply, error) {
+		return s.listSynced(ctx, req.Source, service)
+	})
+	if err != nil {
+		return nil, err
+	}
+	reply.More = more
+	return reply, nil
+}
+
+func (s *syncServer) listSynced(ctx context.Context, source, service string) (*donav1.ListSyncedEndpointsReply, error) {
+	if err := checkSource(ctx, source, service); err != nil {
 		return nil, err
 	}
 	reply := new(donav1.ListSyncedEndpointsReply)
 	return reply, s.c.Store.View(ctx, func(tx store.ReadTx) (err error) {
-		if req.Service == "" {
-			reply.Services, err = s.c.Plane.SyncedServices(tx, req.Source)
+		if service == "" {
+			reply.Services, err = s.c.Plane.SyncedServices(tx, source)
 		} else {
-			reply.Endpoints, err = s.c.Plane.SyncedEndpoints(tx, req.Source, req.Service)
+			reply.Endpoints, err = s.c.Plane.SyncedEndpoints(tx, source, service)
 		}
 		return err
 	})

@@ -17,7 +17,10 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-const maxProblems = 1000
+const (
+	maxProblems  = 1000
+	maxDocuments = limits.Services + 1 // an export of every service also has the regions
+)
 
 // A document is one service in a file, or some regions, with the problems found in it so far.
 type document struct {
@@ -42,17 +45,17 @@ func parse(files []*donav1.ServiceFile) (docs []*document, err error) {
 				{File: f.Name, Line: uint32(p.Line), Column: uint32(p.Column), Message: p.Text},
 			}})
 		}
-		if len(docs)+len(roots) > limits.Services {
-			return nil, refusal.Field("files", "have more than %d documents", limits.Services)
+		if len(docs)+len(roots) > maxDocuments {
+			return nil, refusal.Field("files", "have more than %d documents", maxDocuments)
 		}
 		if resolved += resolveRules(roots, f.ResolvedRules); resolved > maxResolved {
 			return nil, refusal.Field("files", "use more than %d MiB of resolved rules", maxResolved>>20)
 		}
-		killSwitches := markedKillSwitches(f.Content)
+		killSwitches, observed := markedKillSwitches(f.Content), observedTokens(f.Content)
 		for _, root := range roots {
 			d := readDocument(f.Name, root)
 			d.killSwitches = append(d.killSwitches, killSwitches[root.Line]...)
-			d.observed = d.variant != "" && strings.Contains(f.Content, observedToken(d.service, d.variant)) // the parser omits its key
+			d.observed = d.variant != "" && observed[observedToken(d.service, d.variant)] // the parser omits its key
 			docs = append(docs, d)
 		}
 	}

@@ -37,15 +37,22 @@ func stringNode(s string) *yaml.Node {
 // invisible reports whether a character could hide or reorder text on a reviewer's screen.
 // U+FFFD counts too, because a file may contain it only as an escape.
 func invisible(r rune) bool {
+	if r >= ' ' && r <= '~' {
+		return false
+	}
 	return !unicode.IsPrint(r) || r == unicode.ReplacementChar || unicode.Is(unicode.Other_Default_Ignorable_Code_Point, r)
 }
 
 // escapeInvisible escapes what the YAML encoder does not, such as bidirectional controls.
 // stringNode has put all such characters inside double quotes.
 func escapeInvisible(text string) string {
+	needsEscape := func(r rune) bool { return r > unicode.MaxASCII && invisible(r) }
+	if !strings.ContainsFunc(text, needsEscape) {
+		return text
+	}
 	var out strings.Builder
 	for _, r := range text {
-		if r > unicode.MaxASCII && invisible(r) {
+		if needsEscape(r) {
 			out.WriteString(strings.Trim(strconv.QuoteRuneToASCII(r), "'"))
 		} else {
 			out.WriteRune(r)

@@ -11,9 +11,24 @@ import (
 // file's author. It defines an anchor, as every x- key must.
 const observedKey = "x-observed"
 
+const observedPrefix = "variant-"
+
 // observedToken is a hash, so that replacing the variant throughout a file leaves it unchanged.
 func observedToken(service, variant string) string {
-	return fmt.Sprintf("variant-%.8x", sha256.Sum256([]byte(service+"/"+variant)))
+	return fmt.Sprintf("%s%.8x", observedPrefix, sha256.Sum256([]byte(service+"/"+variant)))
+}
+
+// observedTokens returns everything in a file that may be an observedToken.
+func observedTokens(content string) map[string]bool {
+	tokens, length := map[string]bool{}, len(observedToken("", ""))
+	for {
+		start := strings.Index(content, observedPrefix)
+		if start < 0 || start+length > len(content) {
+			return tokens
+		}
+		tokens[content[start:start+length]] = true
+		content = content[start+len(observedPrefix):]
+	}
 }
 
 // markObserved adds observedKey to the export of a service with automatic rollouts.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -112,7 +113,7 @@ func (p *plan) change(path string) *donav1.SettingChange {
 // compare adds the changes and their steps. Deletions come first, to free capacity.
 func (p *plan) compare(stored, desired *spec) {
 	have, want := stored.settings(), desired.settings()
-	shownBefore, shownAfter := p.redacted(stored).settings(), p.redacted(desired).settings()
+	shownBefore, shownAfter := p.redactedSettings(stored, have), p.redactedSettings(desired, want)
 	record := func(path, action string) {
 		c := &donav1.SettingChange{Path: path, Action: action, Before: shownBefore[path].brief(), After: shownAfter[path].brief()}
 		c.Impact = ListChanges(have[path].flag(), want[path].flag())
@@ -137,12 +138,12 @@ func (p *plan) compare(stored, desired *spec) {
 	compareSecrets := p.caller.Admin || !p.dryRun
 	for _, path := range want.paths() {
 		old, next := have[path], want[path]
-		// Flags have no secrets, and those with long lists are slow to render again.
-		compareUnredacted := compareSecrets && old.flag() == nil
-		switch text := next.text(); {
-		case old.isDefault() && next.isDefault(), text == shownBefore[path].text(), compareUnredacted && text == old.text():
+		switch {
+		case old.isDefault() && next.isDefault(), next.equal(shownBefore[path]):
 			continue
-		case path == "rollout" && p.keepsChecks && text == old.text(): // the caller supplied no secret
+		case compareSecrets && old.flag() == nil && next.equal(old): // flags have no secrets
+			continue
+		case path == "rollout" && p.keepsChecks && next.equal(old): // the caller supplied no secret
 			continue
 		case old == nil:
 			record(path, "create")
@@ -155,6 +156,16 @@ func (p *plan) compare(stored, desired *spec) {
 		}
 		p.steps = append(p.steps, step{next.keys, next.set})
 	}
+}
+
+// redactedSettings returns the settings of s without secrets. It takes the flags from all, since
+// they have none and can be large.
+func (p *plan) redactedSettings(s *spec, all settings) settings {
+	others := *p.redacted(s)
+	others.flags, others.segments = nil, nil
+	shown := maps.Clone(all)
+	maps.Copy(shown, others.settings())
+	return shown
 }
 
 // checkSteps authorizes each request before any plugin sees it.

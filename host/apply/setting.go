@@ -32,6 +32,25 @@ func (s *setting) text() string {
 	return render(s.form)
 }
 
+// equal reports whether two settings have the same text. It renders them only if their messages
+// differ, which those of equal settings can, for example in the order of a set. other may be nil.
+func (s *setting) equal(other *setting) bool {
+	if other == nil {
+		return false
+	}
+	return proto.Equal(s.definition(), other.definition()) || s.text() == other.text()
+}
+
+// definition returns the setting's request without what only the host sets.
+func (s *setting) definition() proto.Message {
+	if s.source == nil {
+		return s.set
+	}
+	rule := proto.CloneOf(s.flag())
+	rule.Version = 0
+	return &donav1.SetFlagRequest{Rule: rule, Info: &s.source.info}
+}
+
 // isDefault reports whether the setting is absent or has the same effect.
 func (s *setting) isDefault() bool { return s == nil || proto.Equal(s.set, s.unset) }
 

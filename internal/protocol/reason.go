@@ -25,6 +25,7 @@ const (
 	NoCredentials    Reason = "no_credentials" // the host has not loaded the credentials of a proxy
 	LeaseExpired     Reason = "expired"
 	Plugin           Reason = "plugin"
+	CorruptRecord    Reason = "corrupt_record"
 	NothingToCheck   Reason = "nothing_to_check" // the checker is registered, but no probe is configured
 
 	UnsupportedVersion Reason = "unsupported_version" // the call had no effect

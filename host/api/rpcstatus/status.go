@@ -72,7 +72,7 @@ func FromError(log hclog.Logger, method string, err error) error {
 	}
 	if errors.Is(err, store.ErrDamaged) {
 		log.Error("corrupt record", "method", method, "error", err)
-		return status.Error(codes.Internal, "a required record is corrupt; run dona store check or see the host log")
+		return Error(codes.Internal, protocol.CorruptRecord, "a required record is corrupt; run dona store check or see the host log")
 	}
 	log.Error("call failed", "method", method, "error", err)
 	return status.Error(codes.Internal, "internal error; see the host log")

@@ -34,6 +34,14 @@ type diagnosis struct {
 	states  map[string]variantState
 }
 
+// HasOutage reports whether [Explain] would describe an outage.
+func HasOutage(tx store.ReadTx, service string) (bool, error) {
+	log, err := load(tx, service)
+	return isOutage(log.Outage), err
+}
+
+func isOutage(o *donav1.Outage) bool { return bad(o) >= minFailures }
+
 // Explain describes what a service's callers experience, given the rest of its status.
 func Explain(tx store.ReadTx, plane Plane, status *donav1.StatusReply) (*donav1.ServiceHealth, error) {
 	service := status.Config.Service
@@ -49,7 +57,7 @@ func Explain(tx store.ReadTx, plane Plane, status *donav1.StatusReply) (*donav1.
 		return nil, err
 	}
 	d := diagnosis{&donav1.ServiceHealth{Callers: log.Callers, Errors: log.Errors}, service, status, history, states}
-	if bad(log.Outage) >= minFailures {
+	if isOutage(log.Outage) {
 		d.Outage = log.Outage
 	}
 	for _, count := range log.Unroutable {

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/dodona-project/dodona/internal/protocol/attestindex"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/attest"
 )
@@ -42,7 +43,7 @@ type Fetched struct {
 	Chains   []FetchedChain `json:"chains"` // as for Set.Verify; Dir is relative, and empty without reports
 }
 
-// fetchWorkers is how many chains are fetched at a time. Each can keep a core of the host busy.
+// fetchWorkers is how many calls are made at a time. Each can keep a core of the host busy.
 const fetchWorkers = 4
 
 // Fetch writes a set to dir. It continues an unfinished fetch of the same request there, and
@@ -110,16 +111,7 @@ func (f *fetcher) fetchChains(ctx context.Context) (*Fetched, error) {
 			return nil, err
 		}
 	}
-	var done atomic.Int64
-	if err := each(len(p.chains), fetchWorkers, func(i int) (err error) {
-		if p.chains[i] != p.totals {
-			err = f.fetchChain(ctx, p.chains[i], &got.Chains[i])
-		}
-		if f.request.Progress != nil {
-			f.request.Progress(int(done.Add(1)), len(p.chains))
-		}
-		return err
-	}); err != nil {
+	if err := f.fetchServices(ctx, p, got.Chains); err != nil {
 		return nil, err
 	}
 	for _, chain := range got.Chains {
@@ -132,8 +124,29 @@ func (f *fetcher) fetchChains(ctx context.Context) (*Fetched, error) {
 	return got, nil
 }
 
+// fetchServices fetches every chain but the totals, in groups that share their calls.
+func (f *fetcher) fetchServices(ctx context.Context, p *plan, got []FetchedChain) error {
+	var done atomic.Int64
+	n := len(p.chains)
+	groups := max(fetchWorkers, 1+n/limits.MoreItems)
+	return each(groups, fetchWorkers, func(group int) error {
+		first, end := n*group/groups, n*(group+1)/groups
+		return inBatches(ctx, f.source, end-first, func(i int, get getReport) error {
+			if c := p.chains[first+i]; c != p.totals {
+				if err := f.fetchChain(ctx, get, c, &got[first+i]); err != nil {
+					return err
+				}
+			}
+			if f.request.Progress != nil {
+				f.request.Progress(int(done.Add(1)), n)
+			}
+			return nil
+		})
+	})
+}
+
 func (f *fetcher) fetchTotals(ctx context.Context, p *plan, got *FetchedChain) error {
-	_, err := f.fetchPart(ctx, p.totals, p.totals.whole(), got, func(r *attest.Report) error {
+	_, err := f.fetchPart(ctx, f.source.GetAttestation, p.totals, p.totals.whole(), got, func(r *attest.Report) error {
 		if err := r.Complete(); err != nil { // entries must be well-formed to be read
 			return err
 		}
@@ -142,9 +155,9 @@ func (f *fetcher) fetchTotals(ctx context.Context, p *plan, got *FetchedChain) e
 	return err
 }
 
-func (f *fetcher) fetchChain(ctx context.Context, c *chainPlan, got *FetchedChain) error {
+func (f *fetcher) fetchChain(ctx context.Context, get getReport, c *chainPlan, got *FetchedChain) error {
 	if c.needsWhole() {
-		if _, err := f.fetchPart(ctx, c, c.whole(), got, nil); err != nil {
+		if _, err := f.fetchPart(ctx, get, c, c.whole(), got, nil); err != nil {
 			return err
 		}
 	}
@@ -153,7 +166,7 @@ func (f *fetcher) fetchChain(ctx context.Context, c *chainPlan, got *FetchedChai
 		got = &extra
 	}
 	for _, part := range c.minutes() {
-		last, err := f.fetchPart(ctx, c, part, got, nil)
+		last, err := f.fetchPart(ctx, get, c, part, got, nil)
 		if err != nil || part.endsPeriod(last) {
 			return err
 		}
@@ -162,12 +175,12 @@ func (f *fetcher) fetchChain(ctx context.Context, c *chainPlan, got *FetchedChai
 }
 
 // fetchPart returns the last report. onReport may be nil.
-func (f *fetcher) fetchPart(ctx context.Context, c *chainPlan, part part, got *FetchedChain, onReport func(*attest.Report) error) (*attest.Report, error) {
+func (f *fetcher) fetchPart(ctx context.Context, get getReport, c *chainPlan, part part, got *FetchedChain, onReport func(*attest.Report) error) (*attest.Report, error) {
 	if got.Dir == "" {
 		got.Dir = part.folder
 	}
 	d := download{
-		source: f.source, dir: filepath.Join(f.dir, part.folder), through: part.through, got: got,
+		get: get, dir: filepath.Join(f.dir, part.folder), through: part.through, got: got,
 		request: &donav1.AttestationRequest{
 			Service: c.Name, FromUnix: part.asked.FromUnix, ToUnix: part.asked.ToUnix, Nonce: f.index.Nonce,
 			MaxEntries: f.request.MaxEntries, IncludeEvidence: f.request.Evidence && part.whole,

@@ -47,14 +47,14 @@ func (e *WriteError) Unwrap() error { return e.Err }
 // FetchChain writes the reports of one chain to dir. An error is as for [Fetch].
 func FetchChain(ctx context.Context, source Source, dir string, request *donav1.AttestationRequest) (FetchedChain, error) {
 	got := FetchedChain{Dir: dir, Service: request.Service, Nonce: request.Nonce}
-	d := download{source: source, dir: dir, request: request, got: &got}
+	d := download{get: source.GetAttestation, dir: dir, request: request, got: &got}
 	_, err := d.run(ctx)
 	return got, err
 }
 
 // A download writes consecutive reports to a directory. It keeps those that are already there.
 type download struct {
-	source   Source
+	get      getReport
 	dir      string
 	request  *donav1.AttestationRequest // for the first report
 	through  uint64                     // the last entry that is needed; 0 = as requested
@@ -110,7 +110,7 @@ func (d *download) report(ctx context.Context, n int, request *donav1.Attestatio
 			return r, nil
 		}
 	}
-	reply, err := d.source.GetAttestation(ctx, request)
+	reply, err := d.get(ctx, request)
 	if err != nil {
 		return nil, err
 	}

@@ -69,6 +69,7 @@ const (
 	MaxReadySeconds     = 24 * 60 * 60
 	ListLen             = 1_000   // items that one answer lists, the newest first
 	ListBytes           = 4 << 20 // or as many as fit
+	MoreItems           = 500     // that a request for one service or report may add
 	IngressesPerService = 100
 	PathPrefixLen       = 1 << 10 // as internal/routing/ingressrule has it
 	ConsumersPerService = 500     // an audit entry names them all

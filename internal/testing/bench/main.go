@@ -95,6 +95,7 @@ var jobs = append([]job{
 	{"rehearsal", "dona proxy with and without remembering pages, 1 KiB responses", only(rehearsalJob), false},
 	{"inspect", "dona proxy with and without inspect during a rollout, 1 KiB of JSON", only(inspectJob), false},
 	{"idle", "three sites without visitors, after a release of each", idleJob, false},
+	{"reads", "read commands and console pages at their limits", readsJob, false},
 	{"verdict", "the verdicts of each gate on uneven traffic", verdictJob, false},
 	{"rollout", "simulated rollouts with declared routes", rolloutJob, false},
 	{"plugin", "a unary call of 128 bytes to a plugin process over a unix socket; starts, memory, instances", only(pluginJob), false},

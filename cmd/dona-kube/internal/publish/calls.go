@@ -119,24 +119,29 @@ func (p *Publisher) SyncVariants(ctx context.Context, req *donav1.SyncVariantsRe
 
 // list reads the hosts' copy into published.
 func (p *Publisher) list(ctx context.Context) error {
-	get := func(service string) (*donav1.ListSyncedEndpointsReply, error) {
+	get := func(service string, more []string) (*donav1.ListSyncedEndpointsReply, error) {
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
-		return p.Hosts[p.host].ListSyncedEndpoints(ctx, &donav1.ListSyncedEndpointsRequest{Source: p.Name, Service: service})
+		return p.Hosts[p.host].ListSyncedEndpoints(ctx, &donav1.ListSyncedEndpointsRequest{Source: p.Name, Service: service, MoreServices: more})
 	}
-	all, err := get("")
+	all, err := get("", nil)
 	if err != nil {
 		return err
 	}
 	published := map[Key]*donav1.SyncedEndpoint{}
-	for _, service := range all.Services {
-		reply, err := get(service)
+	for services := all.Services; len(services) > 0; {
+		more := services[1:min(len(services), 1+limits.MoreItems)]
+		reply, err := get(services[0], more)
 		if err != nil {
 			return err
 		}
-		for _, e := range reply.Endpoints {
-			published[Key{service, e.Id}] = e
+		replies := append([]*donav1.ListSyncedEndpointsReply{reply}, reply.More[:min(len(reply.More), len(more))]...)
+		for i, r := range replies {
+			for _, e := range r.Endpoints {
+				published[Key{services[i], e.Id}] = e
+			}
 		}
+		services = services[len(replies):]
 	}
 	p.published, p.listed, p.rejected = published, time.Now(), map[Key]string{}
 	return nil

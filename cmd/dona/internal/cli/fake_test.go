@@ -24,6 +24,7 @@ type fakeHost struct {
 	donav1.UnimplementedControlPlaneServer
 	donav1.UnimplementedHostAdminServer
 	donav1.UnimplementedFlagsServer
+	donav1.UnimplementedInsightsServer
 	controlplanev1.UnimplementedPoolAdminServer
 
 	address string
@@ -62,6 +63,7 @@ func newFakeHost(t testing.TB) *fakeHost {
 	donav1.RegisterControlPlaneServer(server, f)
 	donav1.RegisterHostAdminServer(server, f)
 	donav1.RegisterFlagsServer(server, f)
+	donav1.RegisterInsightsServer(server, f)
 	donav1.RegisterCallersServer(server, &f.callers)
 	controlplanev1.RegisterPoolAdminServer(server, f)
 	done := make(chan struct{})
@@ -127,6 +129,26 @@ func (f *fakeHost) known(name string) (*donav1.StatusReply, error) {
 
 func (f *fakeHost) ListServices(context.Context, *donav1.ListServicesRequest) (*donav1.ListServicesReply, error) {
 	return &donav1.ListServicesReply{Services: slices.Sorted(maps.Keys(f.services))}, nil
+}
+
+// ListServiceSummaries has one service on each page, with the fields of every view.
+func (f *fakeHost) ListServiceSummaries(_ context.Context, r *donav1.ListServiceSummariesRequest) (*donav1.ListServiceSummariesReply, error) {
+	reply := &donav1.ListServiceSummariesReply{View: r.View}
+	names := slices.Sorted(maps.Keys(f.services))
+	first, _ := slices.BinarySearch(names, r.PageToken)
+	if first == len(names) {
+		return reply, nil
+	}
+	s := f.services[names[first]]
+	brief := &donav1.BriefStatus{
+		Version: s.Config.Version, Endpoints: uint32(len(s.Config.Endpoints)), Flags: uint32(len(s.Config.Flags)),
+		Weights: s.Config.Weights, Alarms: s.GetHealth().GetAlarms(),
+	}
+	reply.Services = []*donav1.ServiceSummary{{Service: names[first], Rollout: s.Rollout, Status: brief, Ingresses: s.Ingresses}}
+	if first+1 < len(names) {
+		reply.NextPageToken = names[first+1]
+	}
+	return reply, nil
 }
 
 func (f *fakeHost) GetStatus(_ context.Context, r *donav1.GetStatusRequest) (*donav1.StatusReply, error) {

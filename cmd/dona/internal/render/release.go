@@ -106,7 +106,7 @@ func SummarizedRollout(v *donav1.VariantStatus) *donav1.RolloutStatus {
 
 // Attention lists the headlines of the services that need a person or have a finding. It is
 // empty except on a terminal. Services whose users are failing come first, and then the higher levels.
-func (s Style) Attention(replies []*donav1.StatusReply) (lines []string) {
+func (s Style) Attention(replies []*donav1.ServiceSummary) (lines []string) {
 	for _, reply := range slices.SortedStableFunc(slices.Values(replies), byUrgency) {
 		st := reply.GetRollout()
 		notable := st.GetSummary().GetNeedsAttention() || len(st.GetSummary().GetDetails()) > 0
@@ -118,7 +118,7 @@ func (s Style) Attention(replies []*donav1.StatusReply) (lines []string) {
 	return lines
 }
 
-func byUrgency(a, b *donav1.StatusReply) int {
+func byUrgency(a, b *donav1.ServiceSummary) int {
 	first, second := a.GetRollout().GetSummary(), b.GetRollout().GetSummary()
 	switch {
 	case first.GetUsersFailing() == second.GetUsersFailing():

@@ -318,7 +318,7 @@ func config(c *structpb.Struct) string {
 }
 
 // Overview is the table of all services.
-func (s Style) Overview(replies []*donav1.StatusReply) []string {
+func (s Style) Overview(replies []*donav1.ServiceSummary) []string {
 	t := &table{right: columns(1, 2, 3)}
 	t.paint = func(row, col int) string {
 		if r := replies[row-1].GetRollout(); col == 5 && r != nil {
@@ -328,7 +328,7 @@ func (s Style) Overview(replies []*donav1.StatusReply) []string {
 	}
 	t.add("SERVICE", "VERSION", "ENDPOINTS", "FLAGS", "WEIGHTS", "ROLLOUT")
 	for _, r := range replies {
-		c := r.GetConfig()
+		c := r.GetStatus()
 		weights := make([]string, 0, len(c.GetWeights()))
 		for _, w := range c.GetWeights() {
 			weights = append(weights, Clean(w.GetVariant())+" "+weightPercent(w))
@@ -340,8 +340,8 @@ func (s Style) Overview(replies []*donav1.StatusReply) []string {
 				rollout += fmt.Sprintf(" at %g %%", stepPercent(st, int(st.GetStepIndex()), st.GetStepPercent()))
 			}
 		}
-		t.add(Clean(c.GetService()), strconv.FormatUint(c.GetVersion(), 10), strconv.Itoa(len(c.GetEndpoints())),
-			strconv.Itoa(len(c.GetFlags())), orDefault(strings.Join(weights, ", "), "-"), rollout)
+		t.add(Clean(r.GetService()), strconv.FormatUint(c.GetVersion(), 10), strconv.Itoa(int(c.GetEndpoints())),
+			strconv.Itoa(int(c.GetFlags())), orDefault(strings.Join(weights, ", "), "-"), rollout)
 	}
 	return t.lines(s)
 }

@@ -160,8 +160,8 @@ func TestPipeOffersACommandOnce(t *testing.T) {
 }
 
 func TestOverviewNamesServicesWithAFinding(t *testing.T) {
-	quiet := &donav1.StatusReply{Rollout: &donav1.RolloutStatus{Service: "blog", Summary: &donav1.ReleaseSummary{Headline: "v2 is live"}}}
-	replies := []*donav1.StatusReply{quiet, brokenSave(t), {}}
+	quiet := &donav1.ServiceSummary{Rollout: &donav1.RolloutStatus{Service: "blog", Summary: &donav1.ReleaseSummary{Headline: "v2 is live"}}}
+	replies := []*donav1.ServiceSummary{quiet, {Rollout: brokenSave(t).Rollout}, {}}
 	text := strings.Join(Style{Width: 80}.Attention(replies), "\n")
 	expectCounts(t, text, 1, "web: saving fails on v2", "dona status web")
 	expectCounts(t, text, 0, "blog")
@@ -171,14 +171,14 @@ func TestOverviewNamesServicesWithAFinding(t *testing.T) {
 }
 
 func TestOverviewStartsWithFailingUsers(t *testing.T) {
-	var replies []*donav1.StatusReply
+	var replies []*donav1.ServiceSummary
 	for _, summary := range []*donav1.ReleaseSummary{
 		{Headline: "third", Level: donav1.ReleaseSummary_LEVEL_WARNING},
 		{Headline: "second", Level: donav1.ReleaseSummary_LEVEL_FAILED},
 		{Headline: "first", Level: donav1.ReleaseSummary_LEVEL_NOTICE, UsersFailing: true},
 	} {
 		summary.NeedsAttention = true
-		replies = append(replies, &donav1.StatusReply{Rollout: &donav1.RolloutStatus{Service: "web", Summary: summary}})
+		replies = append(replies, &donav1.ServiceSummary{Rollout: &donav1.RolloutStatus{Service: "web", Summary: summary}})
 	}
 	text := strings.Join(Style{Width: 80}.Attention(replies), " ")
 	if !regexp.MustCompile("first.*second.*third").MatchString(text) {
@@ -195,7 +195,7 @@ func TestSummaryStaysText(t *testing.T) {
 	}}
 	for _, width := range []int{0, 20, 400} {
 		style := Style{Width: width}
-		lines := slices.Concat(style.Release(Rollout{Status: st}), style.Attention([]*donav1.StatusReply{{Rollout: st}}),
+		lines := slices.Concat(style.Release(Rollout{Status: st}), style.Attention([]*donav1.ServiceSummary{{Rollout: st}}),
 			style.RolloutReport(&donav1.RolloutDetail{Status: st}))
 		for _, line := range lines {
 			if strings.ContainsFunc(line, func(r rune) bool { return !unicode.IsPrint(r) }) {

@@ -8,30 +8,23 @@ import { usePolling } from "../query";
 import { serviceLink } from "../router";
 import { LevelBadge } from "./summary-card";
 
-const maxPageSize = 200;
 const shownAtFirst = 5;
 
-/** Reads every page, because a service that needs attention can be on any of them. */
+/** The host selects the services. Its pages can be short or empty, so this reads all of them. */
 async function listReleases() {
   const services: ServiceSummary[] = [];
   let token: string | undefined;
   do {
-    const page = await call("ListServiceSummaries", { page_size: maxPageSize, page_token: token }, 15_000);
-    services.push(...(page.services ?? []).filter(({ rollout }) => rollout?.summary));
+    const page = await call("ListServiceSummaries", { view: "SUMMARY_VIEW_ATTENTION", page_token: token }, 15_000);
+    services.push(...(page.services ?? []));
     token = page.next_page_token;
   } while (token);
   return services;
 }
 
 export function useAttention(alarms: Alert[]) {
-  const [large, setLarge] = useState(false);
-  const load = async () => {
-    const services = await listReleases();
-    setLarge(services.length > maxPageSize);
-    return services;
-  };
-  const { data: releases = [], error } = usePolling("releases", load, large ? 15_000 : 3000);
-  return { error, ...triage(releases, alarms) };
+  const { data: releases, error } = usePolling("releases", listReleases, 3000);
+  return { error, loading: !releases && !error, ...triage(releases ?? [], alarms) };
 }
 
 export function Headlines({ title, headlines }: { title: string; headlines: Headline[] }) {

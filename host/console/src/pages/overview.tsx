@@ -165,7 +165,7 @@ export function Overview() {
   const live = usePagedQuery("ListServiceSummaries", { live_only: true }, 4);
   const host = useQuery("GetHost", cluster ? {} : null, 5000);
   const hostAlarms = (host.data?.alarms ?? []).map((text, index) => ({ ...host.data?.typed_alarms?.[index], text }));
-  const { urgent, notices, otherAlarms: alarms, error } = useAttention(hostAlarms);
+  const { urgent, notices, otherAlarms: alarms, error, loading } = useAttention(hostAlarms);
   // API tokens fail during a store outage, which leaves an outdated list of hosts.
   const known = host.data && host.error ? { ...host.data, other_hosts: undefined } : host.data;
   const degraded = host.data?.store_state !== "ready" || [host, services].some((q) => q.error?.transient);
@@ -173,6 +173,11 @@ export function Overview() {
     <Page title="Overview" note="Services, rollouts and the state of the cluster.">
       {error && !error.transient && (
         <Notice tone="bad">Could not list the services that need attention: {error.message}</Notice>
+      )}
+      {loading && (
+        <p class="note" aria-busy="true">
+          Looking for services that need attention…
+        </p>
       )}
       <Headlines title="Needs attention" headlines={urgent} />
       <div class="stats">

@@ -40,6 +40,12 @@ func TestConsoleSummary(t *testing.T) {
 	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/summary.test.js"`))
 }
 
+// TestConsoleManyServices opens the overview when only the last of many services needs attention.
+func TestConsoleManyServices(t *testing.T) {
+	s := consoleSandbox(t)
+	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/many-services.test.js"`))
+}
+
 // TestConsoleServices checks the order of services and panels, and the colours of versions.
 func TestConsoleServices(t *testing.T) {
 	s := consoleSandbox(t)

@@ -1,15 +1,18 @@
 package applycmd
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"go.yaml.in/yaml/v3"
-	"golang.org/x/time/rate"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -37,13 +40,14 @@ func exportCommand(a *cliapp.App) *cobra.Command {
 		},
 		RunE: a.RunWithHost(func(c *cliapp.Conn, args []string) (err error) {
 			var reply *donav1.ExportReply
+			var corrupt []string
 			switch {
 			case all:
-				reply, err = exportAll(c, secrets)
+				reply, corrupt, err = exportAll(c, secrets)
 			case regions:
 				reply, err = exportRegions(c)
 			default:
-				reply, err = export(c, args[0], secrets)
+				reply, err = export(c, &donav1.ExportRequest{Service: args[0], IncludeSecrets: secrets})
 			}
 			if err != nil {
 				return err
@@ -54,7 +58,8 @@ func exportCommand(a *cliapp.App) *cobra.Command {
 			if len(reply.Content) > maxServiceFiles {
 				a.Warnf("the export has %d bytes, and one apply accepts %d; to apply it, split it at the --- lines or move ID lists to files", len(reply.Content), maxServiceFiles)
 			}
-			return a.Print(reply, func() []string { return []string{documentMarker + strings.TrimSuffix(reply.Content, "\n")} })
+			err = a.Print(reply, func() []string { return []string{documentMarker + strings.TrimSuffix(reply.Content, "\n")} })
+			return cmp.Or(err, a.OmittedError(corrupt))
 		}),
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "export the regions and every service that you can read, instead of SERVICE")
@@ -63,8 +68,8 @@ func exportCommand(a *cliapp.App) *cobra.Command {
 	return cmd
 }
 
-func export(c *cliapp.Conn, service string, secrets bool) (*donav1.ExportReply, error) {
-	return cliapp.Call(c, "export of "+service, donav1.NewDeclarativeClient(c.GRPC).Export, &donav1.ExportRequest{Service: service, IncludeSecrets: secrets})
+func export(c *cliapp.Conn, request *donav1.ExportRequest) (*donav1.ExportReply, error) {
+	return cliapp.Call(c, "export of "+request.Service, donav1.NewDeclarativeClient(c.GRPC).Export, request)
 }
 
 // exportRegions fails with the kind NOT_FOUND if there are none.
@@ -91,11 +96,12 @@ func exportRegions(c *cliapp.Conn) (*donav1.ExportReply, error) {
 	return &donav1.ExportReply{Content: text.String()}, err
 }
 
-// exportAll returns the regions and all services or an error, because a partial export would look complete.
-func exportAll(c *cliapp.Conn, secrets bool) (*donav1.ExportReply, error) {
+// exportAll returns the regions and all services but the corrupt ones. The content names those
+// too, because a saved file would otherwise look complete.
+func exportAll(c *cliapp.Conn, secrets bool) (reply *donav1.ExportReply, corrupt []string, err error) {
 	list, err := cliapp.Call(c, "services", c.Control.ListServices, &donav1.ListServicesRequest{})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	var documents []string
 	regions, err := exportRegions(c)
@@ -104,21 +110,42 @@ func exportAll(c *cliapp.Conn, secrets bool) (*donav1.ExportReply, error) {
 		documents = append(documents, regions.Content)
 	case cliapp.HasKind(err, "NOT_FOUND"), cliapp.HasKind(err, "PERMISSION_DENIED"): // a deployer cannot read them
 	default:
-		return nil, err
+		return nil, nil, err
 	}
-	pace := rate.NewLimiter(90, 200) // a host allows 100 calls per second, with a burst of 400
-	for _, service := range slices.Sorted(slices.Values(list.Services)) {
-		if err := pace.Wait(c.Ctx); err != nil {
-			return nil, err
-		}
-		if reply, err := export(c, service, secrets); err == nil {
+	services, corrupt, err := exportServices(c, slices.Sorted(slices.Values(list.Services)), secrets)
+	if err != nil {
+		return nil, nil, err
+	}
+	documents = append(documents, services...)
+	if len(documents)+len(corrupt) == 0 {
+		return nil, nil, cliapp.Failf("NOT_FOUND", "the host has no service that you can read")
+	}
+	var content strings.Builder
+	for _, name := range corrupt {
+		content.WriteString("# Incomplete: service " + render.Clean(name) + " has a corrupt record.\n")
+	}
+	content.WriteString(strings.Join(documents, documentMarker))
+	return &donav1.ExportReply{Content: content.String()}, corrupt, nil
+}
+
+// exportServices asks for many services in each call, and continues after the last that it gets.
+func exportServices(c *cliapp.Conn, names []string, secrets bool) (documents, corrupt []string, err error) {
+	for len(names) > 0 {
+		more := names[1:min(len(names), 1+limits.MoreItems)]
+		reply, err := export(c, &donav1.ExportRequest{Service: names[0], MoreServices: more, IncludeSecrets: secrets})
+		switch {
+		case err == nil:
 			documents = append(documents, reply.Content)
-		} else if !cliapp.HasKind(err, "NOT_FOUND") { // otherwise deleted since it was listed
-			return nil, err
+		case errors.Is(err, protocol.CorruptRecord):
+			corrupt = append(corrupt, names[0])
+		case !cliapp.HasKind(err, "NOT_FOUND"): // otherwise deleted since it was listed
+			return nil, nil, err
 		}
+		answered := reply.GetMore()[:min(len(reply.GetMore()), len(more))]
+		for _, next := range answered {
+			documents = append(documents, next.Content)
+		}
+		names = names[1+len(answered):]
 	}
-	if len(documents) == 0 {
-		return nil, cliapp.Failf("NOT_FOUND", "the host has no service that you can read")
-	}
-	return &donav1.ExportReply{Content: strings.Join(documents, documentMarker)}, nil
+	return documents, corrupt, nil
 }

@@ -48,7 +48,7 @@ func callWithRetries[Q, R any](c *cliapp.Conn, operation string, rpc func(contex
 	}
 }
 
-// isTransient includes the host's rate limit, which many short chains or reports reach.
+// isTransient includes the host's rate limit, which many short reports reach.
 func isTransient(err error) bool {
 	for _, kind := range []string{"RESOURCE_EXHAUSTED", "UNAVAILABLE", "AWAY", "ABORTED", "DEADLINE_EXCEEDED"} {
 		if cliapp.HasKind(err, kind) {

@@ -1,6 +1,7 @@
 package servicecmd
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -100,30 +101,27 @@ func ingressListCommand(a *cliapp.App) *cobra.Command {
 			return cliapp.Args("SERVICE")(cmd, args)
 		},
 		RunE: a.RunWithHost(func(c *cliapp.Conn, args []string) error {
-			rules, err := listIngresses(c, args)
+			rules, corrupt, err := listIngresses(c, args)
 			if err != nil {
 				return err
 			}
-			return a.Print(&donav1.StatusReply{Ingresses: rules}, func() []string {
+			err = a.Print(&donav1.StatusReply{Ingresses: rules}, func() []string {
 				return cliapp.ListOr(rules, a.Style().Ingresses, "no ingress rules")
 			})
+			return cmp.Or(err, a.OmittedError(corrupt))
 		}),
 	}
 }
 
 // listIngresses returns the rules of the service in args, or of all services if args is empty.
-func listIngresses(c *cliapp.Conn, args []string) (rules []*donav1.Ingress, err error) {
+func listIngresses(c *cliapp.Conn, args []string) (rules []*donav1.Ingress, corrupt []string, err error) {
 	if len(args) > 0 {
 		status, err := c.Status(args[0])
-		return status.GetIngresses(), err
+		return status.GetIngresses(), nil, err
 	}
-	list, err := cliapp.Call(c, "services", c.Control.ListServices, &donav1.ListServicesRequest{})
-	if err != nil {
-		return nil, err
+	all, corrupt, err := listSummaries(c, donav1.SummaryView_SUMMARY_VIEW_INGRESSES)
+	for _, summary := range all {
+		rules = append(rules, summary.GetIngresses()...)
 	}
-	all, err := statusesOf(c, list)
-	for _, status := range all {
-		rules = append(rules, status.GetIngresses()...)
-	}
-	return rules, err
+	return rules, corrupt, err
 }

@@ -3,6 +3,7 @@
 package servicecmd
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -81,51 +82,38 @@ func noServicesMessage(c *cliapp.Conn) string {
 
 // showOverview prints a summary of every service, or only their names with --json.
 func showOverview(a *cliapp.App, c *cliapp.Conn) error {
-	reply, err := cliapp.Call(c, "services", c.Control.ListServices, &donav1.ListServicesRequest{})
-	if err != nil {
-		return err
-	}
 	if a.JSON {
+		reply, err := cliapp.Call(c, "services", c.Control.ListServices, &donav1.ListServicesRequest{})
+		if err != nil {
+			return err
+		}
 		return a.PrintProto(reply)
 	}
-	defer mentionPool(a, c)
-	if len(reply.GetServices()) == 0 {
-		return a.PrintLines(noServicesMessage(c))
-	}
-	all, err := statusesOf(c, reply)
+	all, corrupt, err := listSummaries(c, donav1.SummaryView_SUMMARY_VIEW_STATUS)
 	if err != nil {
 		return err
+	}
+	defer mentionPool(a, c)
+	if len(all)+len(corrupt) == 0 {
+		return a.PrintLines(noServicesMessage(c))
 	}
 	if err := a.PrintLines(a.Style().Attention(all)...); err != nil {
 		return err
 	}
 	shown := map[string]bool{} // every service has the alarms about the store
-	for _, status := range all {
-		service, health := status.GetConfig().GetService(), status.GetHealth()
-		if health.GetOutage() != nil {
-			a.Warnf("%s: %s; see dona status %[1]s", service, health.Summary)
+	for _, s := range all {
+		if outage := s.GetStatus().GetOutage(); outage != "" {
+			a.Warnf("%s: %s; see dona status %[1]s", s.Service, outage)
 		}
-		for _, alarm := range health.GetAlarms() {
-			summarized := a.SummaryReplacesStderr(status.GetRollout()) && a.Style().Covers(status.GetRollout(), alarm)
+		for _, alarm := range s.GetStatus().GetAlarms() {
+			summarized := a.Style().Covers(s.Rollout, alarm) && a.SummaryReplacesStderr(s.Rollout)
 			if !shown[alarm] && !summarized {
-				a.Warnf("%s: alarm: %s", service, render.Clean(alarm))
+				a.Warnf("%s: alarm: %s", s.Service, render.Clean(alarm))
 			}
 			shown[alarm] = true
 		}
 	}
-	return a.PrintLines(a.Style().Overview(all)...)
-}
-
-// statusesOf returns the status of each listed service, sorted by name.
-func statusesOf(c *cliapp.Conn, list *donav1.ListServicesReply) (all []*donav1.StatusReply, err error) {
-	for _, service := range slices.Sorted(slices.Values(list.GetServices())) {
-		if status, err := c.Status(service); err == nil {
-			all = append(all, status)
-		} else if !cliapp.HasKind(err, "NOT_FOUND") { // otherwise deleted since it was listed
-			return nil, err
-		}
-	}
-	return all, nil
+	return cmp.Or(a.PrintLines(a.Style().Overview(all)...), a.OmittedError(corrupt))
 }
 
 func watchStatus(a *cliapp.App, c *cliapp.Conn, service string) error {
