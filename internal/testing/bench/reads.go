@@ -215,7 +215,7 @@ func verdictOn(seconds float64, hasTarget bool) string {
 }
 
 func (b *readsBench) dona(command string) []string {
-	return append([]string{filepath.Join(b.dir, "dona"), "--host", b.host}, strings.Fields(command)...)
+	return append([]string{filepath.Join(b.dir, "dona"), "--host", b.host, "--timeout", "1m"}, strings.Fields(command)...)
 }
 
 // execute runs a program that must succeed and print a text. It returns its duration and CPU time.

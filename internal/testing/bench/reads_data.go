@@ -89,7 +89,7 @@ func (b *readsBench) sync(request *donav1.SyncEndpointsRequest) error {
 
 // addServices fills the host. Every twentieth service has a rollout.
 func (b *readsBench) addServices() error {
-	const parts = 20 // concurrent applies share their writes to the disk
+	const appliers, perApply = 4, 250 // concurrent applies share their writes to the disk
 	documents := make([]string, limits.Services)
 	for i := range documents {
 		documents[i] = serviceDocument(i)
@@ -97,9 +97,14 @@ func (b *readsBench) addServices() error {
 	if _, err := b.file("all.yaml", strings.Join(documents, "")); err != nil {
 		return err
 	}
-	if err := spread(parts, 0, func(i int) error {
-		const size = limits.Services / parts
-		return b.applyFile(fmt.Sprint("part-", i), strings.Join(documents[i*size:(i+1)*size], ""))
+	if err := spread(appliers, 0, func(i int) error {
+		const share = limits.Services / appliers
+		for part := range slices.Chunk(documents[i*share:(i+1)*share], perApply) {
+			if err := b.applyFile(fmt.Sprint("part-", i), strings.Join(part, "")); err != nil {
+				return err
+			}
+		}
+		return nil
 	}); err != nil {
 		return err
 	}

@@ -25,6 +25,8 @@ type fakeHost struct {
 	donav1.UnimplementedHostAdminServer
 	donav1.UnimplementedFlagsServer
 	donav1.UnimplementedInsightsServer
+	donav1.UnimplementedDeclarativeServer
+	donav1.UnimplementedRegionsServer
 	controlplanev1.UnimplementedPoolAdminServer
 
 	address string
@@ -39,10 +41,12 @@ type fakeHost struct {
 	delivered map[string]delivered
 	store     fakeStore
 	pool      fakePool
-	refuse    error // the answer to everything
-	silent    bool  // no answer to anything
-	drops     int   // watches that break after their first reply
-	leaves    bool  // the host goes with the next watch, after its first reply
+	refuse    error  // the answer to everything
+	silent    bool   // no answer to anything
+	drops     int    // watches that break after their first reply
+	leaves    bool   // the host goes with the next watch, after its first reply
+	corrupt   string // a service whose records cannot be read
+	viewless  bool   // it ignores the view of a list of services
 	callers   fakeCallers
 	last      proto.Message
 	version   uint64
@@ -64,6 +68,8 @@ func newFakeHost(t testing.TB) *fakeHost {
 	donav1.RegisterHostAdminServer(server, f)
 	donav1.RegisterFlagsServer(server, f)
 	donav1.RegisterInsightsServer(server, f)
+	donav1.RegisterDeclarativeServer(server, f)
+	donav1.RegisterRegionsServer(server, f)
 	donav1.RegisterCallersServer(server, &f.callers)
 	controlplanev1.RegisterPoolAdminServer(server, f)
 	done := make(chan struct{})
@@ -129,26 +135,6 @@ func (f *fakeHost) known(name string) (*donav1.StatusReply, error) {
 
 func (f *fakeHost) ListServices(context.Context, *donav1.ListServicesRequest) (*donav1.ListServicesReply, error) {
 	return &donav1.ListServicesReply{Services: slices.Sorted(maps.Keys(f.services))}, nil
-}
-
-// ListServiceSummaries has one service on each page, with the fields of every view.
-func (f *fakeHost) ListServiceSummaries(_ context.Context, r *donav1.ListServiceSummariesRequest) (*donav1.ListServiceSummariesReply, error) {
-	reply := &donav1.ListServiceSummariesReply{View: r.View}
-	names := slices.Sorted(maps.Keys(f.services))
-	first, _ := slices.BinarySearch(names, r.PageToken)
-	if first == len(names) {
-		return reply, nil
-	}
-	s := f.services[names[first]]
-	brief := &donav1.BriefStatus{
-		Version: s.Config.Version, Endpoints: uint32(len(s.Config.Endpoints)), Flags: uint32(len(s.Config.Flags)),
-		Weights: s.Config.Weights, Alarms: s.GetHealth().GetAlarms(),
-	}
-	reply.Services = []*donav1.ServiceSummary{{Service: names[first], Rollout: s.Rollout, Status: brief, Ingresses: s.Ingresses}}
-	if first+1 < len(names) {
-		reply.NextPageToken = names[first+1]
-	}
-	return reply, nil
 }
 
 func (f *fakeHost) GetStatus(_ context.Context, r *donav1.GetStatusRequest) (*donav1.StatusReply, error) {
