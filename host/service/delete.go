@@ -82,6 +82,8 @@ func (p *Plane) CheckDelete(tx store.ReadTx, service string, admin bool) error {
 	return nil
 }
 
+// checkSilentUnused counts a silent endpoint as running if it has served a request lately, because
+// callers may be using it as a last resort.
 func checkSilentUnused(tx store.ReadTx, service string) error {
 	state, err := lastresort.Load(tx, service)
 	for _, s := range state.Silent {

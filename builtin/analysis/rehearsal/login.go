@@ -104,6 +104,7 @@ func (l *login) compareWithHeader(ctx context.Context) {
 // representations returns a page for each of JSON and HTML that stable serves to a token. An API may
 // show a browser its documentation in place of the response, and a page may also be available as JSON.
 func (l *login) representations(ctx context.Context, p *page) (served []*page, isDenied bool) {
+	// A cookie is a browser's session, so its pages are requested as a browser would request them.
 	hasToken := !strings.EqualFold(l.stable.Settings.Login.Header, "Cookie")
 	if hasToken {
 		p.MediaType = "application/json"

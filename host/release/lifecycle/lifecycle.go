@@ -134,6 +134,8 @@ func (s Service) blocker(v Variant, due bool) string {
 }
 
 // Shortfall explains why the variants with traffic cannot replace v. It is empty if they can.
+// A failing successor still replaces a quarantined variant that fails at least as often, because
+// going back to that variant would not help.
 func (s Service) Shortfall(v Variant) string {
 	have, uncovered := 0, slices.Clone(v.Regions)
 	var serving, alive []string // without a canary, which may be rolled back

@@ -9,7 +9,7 @@ import (
 )
 
 // reliesOnBake reports whether a fallback will protect the visitors, and the user has not chosen
-// how much evidence to wait for.
+// how much evidence to wait for. After a migration, the old version gets no requests, so it protects nobody.
 func (in *Input) reliesOnBake() bool {
 	p := in.Plan
 	explicit := p.Spec.GetEvidenceWaitSeconds() > 0 || !p.noStepMinimum

@@ -55,7 +55,9 @@ func (in *Input) likelyDifference(c Check) (Check, bool) {
 }
 
 // suspectedRoute delays the promotion while a route keeps failing. The steps before the last do not
-// wait for one client, because a larger share shows whether others fail too.
+// wait for one client, because a larger share shows whether others fail too. Every wait is limited, because
+// a suspicion may never be settled: to evidence_wait if several clients fail or no bake follows, to
+// concernFactor times that while a test can still prove the fault, and otherwise to maxEarlyWait.
 func (in *Input) suspectedRoute(c Check) (Check, bool) {
 	p, a := in.Plan, in.Comparison
 	limit := p.Duration(in.Step) + maxEarlyWait

@@ -57,6 +57,8 @@ func (s Successor) highestTolerance() tolerance {
 	return tolerance{usual: limit, limit: limit, surprise: holdSurprise, seconds: failingSeconds}
 }
 
+// acceptsAll reports whether failures are accepted for the whole service. More than mostRate of the
+// calls must then fail, so that an outage still raises the warning.
 func (s Successor) acceptsAll() bool {
 	return s.ByClient && classify.Covers(s.Accepted, classify.Failure.String())
 }

@@ -1,6 +1,10 @@
 // Package uncaught counts the uncaught errors in an application's output. It recognizes the stack
 // traces of Python, Node.js, Bun, PHP, Ruby, Java and Go, and keeps only an error's type and place,
 // because a message can contain passwords or personal data.
+//
+// It does not recognize other runtimes, such as .NET, Rust and Elixir. Of the JSON logs that list
+// their frames, it reads only structlog's and Monolog's. It misses Rich's box if that is drawn with
+// ASCII characters, or stored in a JSON string.
 package uncaught
 
 import (

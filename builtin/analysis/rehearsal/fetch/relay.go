@@ -93,7 +93,7 @@ func (y *relay) handle(ctx context.Context, r *browser.Request) *browser.Respons
 }
 
 // noteUndelivered records a request without which the page may not show its content. A write, or a
-// request to another site, is often only for statistics.
+// request to another site, is often only for statistics. A GraphQL query is a read, although it uses POST.
 func (y *relay) noteUndelivered(r *browser.Request) {
 	if r.Kind != browser.Script && r.Kind != browser.Data {
 		return

@@ -49,6 +49,7 @@ func ofViews(lost func(stable, canary *fetch.View) *Loss) rule {
 }
 
 // Rules are applied in this order. What the browser shows replaces the guesses from the markup.
+// Redirects come before content, so accepting "empty" does not accept a redirect to a login form.
 var (
 	responseRules = []rule{lostToOnePage, ofViews(LostResponse)}
 	addedRules    = []rule{ofViews(addedPageFails), lostFileThatWorked, addedPageLacksScript}

@@ -8,6 +8,8 @@ import (
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
 )
 
+// lostCORS finds a response that other sites can no longer read. Without a known origin, the loss is
+// a missing header, or one that allows only localhost, as a development configuration does.
 func lostCORS(stable, canary *fetch.View) *Loss {
 	before, after := stable.CORS, canary.CORS
 	switch {
