@@ -17,8 +17,8 @@ const (
 )
 
 const (
-	maxSiteLen   = 253
-	maxClientLen = 128
+	maxSiteLen   = 253 // bytes of the longest DNS name
+	maxClientLen = 128 // bytes; limiting the names limits the size of the stored totals
 )
 
 // sums is what a group of batches adds to the store.

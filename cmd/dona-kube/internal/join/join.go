@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	interval     = 250 * time.Millisecond
+	interval     = 250 * time.Millisecond // between checks of the proxies; requests to a dead one fail until it is removed
 	writeTimeout = 5 * time.Second
 	startupWait  = 10 * time.Second // for the first targets, before existing slices count as left over
 )

@@ -41,7 +41,7 @@ func isTLS(data []byte) bool {
 }
 
 // parseHello reports whether data is exactly one ClientHello that announces no early data, or
-// may become one.
+// may become one. A ClientHello that spans several TLS records does not count, and is never replayed.
 func parseHello(data []byte) (complete, possible bool) {
 	if len(data) < recordHeader {
 		return false, true

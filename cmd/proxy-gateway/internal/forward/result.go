@@ -84,7 +84,8 @@ func (c *client) unanswered() bool {
 // siteIsDown reports whether a request that could not be served failed because of its site.
 func (c *client) siteIsDown(now time.Time) bool {
 	if c.count > 0 {
-		// Some servers shed load with 503, which an HTTP proxy could also have sent.
+		// Some servers shed load with 503, which an HTTP proxy could also have sent. It is the site's if it came
+		// through two proxies that have worked, and the site has just served another request.
 		shedsLoad := c.status == http.StatusServiceUnavailable && c.witnesses > 1 && c.reachability().siteFlaps(now)
 		down := c.witnesses > 0 && c.reachability().onlySiteFails(now)
 		return c.lastFailed && (down || shedsLoad)
