@@ -35,6 +35,8 @@ const (
 	adsMethod = discoveryv3.AggregatedDiscoveryService_StreamAggregatedResources_FullMethodName
 	lrsMethod = loadv3.LoadReportingService_StreamLoadStats_FullMethodName
 
+	// xdsAuditInterval is how often the identities of the connected xDS clients are sampled for
+	// the audit summaries, because those clients report no decisions.
 	xdsAuditInterval = 5 * time.Second
 	loadReportRate   = 10 // per second and stream
 )

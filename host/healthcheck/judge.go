@@ -199,7 +199,8 @@ func (j *judging) move() {
 			j.put(m, true)
 		}
 	}
-	// The scope may have shrunk around those that are out.
+	// More than half may be ejected now, because healthy members have deregistered. Those that
+	// began to fail last are restored first.
 	var out []Member
 	for _, m := range j.members {
 		if h := j.of(m); h.GetOut() {

@@ -289,7 +289,8 @@ func (p *Pool) Observe(tx store.Tx, o healthcheck.Sighting) (healthcheck.Effect,
 	if level != health.Basic {
 		seen.Routing, seen.URL = o.Task.Routing, o.Task.Url
 		seen = blame(before, o, seen)
-		// The site may be down. If it is not, a proxy that is not in use needs no protection.
+		// The site may be down, so a failure counts only after another proxy of the upstream has
+		// fetched the URL since the failures began. A proxy that is not in use needs no other protection.
 		seen.Believed = o.Task.Health.GetPassedElsewhere() && (seen.Believed || before.Health.Unadmitted)
 	}
 	rules := have.admissionOf(u)

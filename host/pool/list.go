@@ -82,6 +82,7 @@ func (l Listed) describes(s *statev1.ProxyState) bool {
 }
 
 // ProxyID names a proxy of an upstream: the same one of every list and on every host.
+// The protocol is part of the hash, so a proxy whose line gains one can return under a new ID.
 func ProxyID(upstream string, l Listed) string {
 	if l.ID != "" {
 		return l.ID

@@ -30,6 +30,12 @@ func (stubHost) ReportStats(_ context.Context, batch *donav1.StatsBatch) (*donav
 }
 
 // To test an application without a host, serve it a fixed snapshot.
+// The client is the real one, so routing, flags and failover behave as in production.
+//
+// Add endpoints and flags before you compute the checksum. The client rejects a snapshot with a
+// wrong checksum or service name, and Ready then keeps waiting. An endpoint needs an LbWeight from
+// 1 to 100. Give a value flag HashVersion 2, as a host does. This stub accepts no registrations
+// and serves no ingress rules.
 func Example_testWithoutHost() {
 	snapshot := &donav1.ConfigSnapshot{Service: "checkout", Version: 1,
 		Endpoints: []*donav1.Endpoint{{Id: "a", Address: "127.0.0.1:8080", Variant: "v1", LbWeight: 100}}}

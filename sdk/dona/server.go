@@ -37,7 +37,8 @@ type ServerConfig struct {
 //
 // Serve wraps server.Handler and server.ConnContext, so use each server with one listener only.
 // server.TLSConfig applies in addition to mTLS. A field that conflicts with it, such as a certificate
-// or ClientCAs, results in an error. By default, HTTP/2 is also accepted in plaintext.
+// or ClientCAs, results in an error. Unless server.Protocols is set, HTTP/2 with prior knowledge is
+// also accepted in plaintext, so h2c.NewHandler is not needed. "Upgrade: h2c" is ignored.
 func (c *Client) Serve(server *http.Server, listener net.Listener, config ServerConfig) error {
 	return c.impl().Serve(server, listener, mtls.ServerConfig(config))
 }

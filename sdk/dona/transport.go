@@ -16,6 +16,11 @@ type TransportConfig struct {
 	// which does not lose requests to endpoints that close idle connections without notice.
 	// Requests go directly to their endpoint: an *http.Transport ignores the environment's proxy,
 	// and any other proxy results in a *RequestError.
+	// So does middleware that uses the environment's proxy or calls another address. The SDK
+	// cannot check that for a transport that does not use net/http.
+	//
+	// A transport that you supply keeps its own handling of idle connections. With net/http, a
+	// POST can fail when the endpoint closes one.
 	Base http.RoundTripper
 	// Timeout limits the wait for response headers, and for more of a body that is
 	// not a stream. Upload progress restarts it. It is checked every 100 ms and

@@ -16,6 +16,7 @@ const LoadInterval = time.Second
 // Outcomes converts a load report. Calls are dated at the start of their interval, so that
 // they never count toward a rollout step that began after them. Only the first report of a
 // stream can cover an outage; later, a long interval means that the cluster was idle.
+// The outcomes name no endpoint, so they do not count toward its utilization or error rate.
 func Outcomes(report []*endpointv3.ClusterStats, now time.Time, first bool) (calls []*donav1.CallOutcome) {
 	for _, cluster := range report {
 		service, routed, _ := strings.Cut(cluster.ClusterName, "/")

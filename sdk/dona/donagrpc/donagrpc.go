@@ -13,7 +13,9 @@
 //
 // A client with a workload identity uses mTLS for the endpoints that advertise it, and with
 // [dona.WithMTLS] for the others too. The balancer then replaces the transport credentials of the
-// dial options. [NewServer] returns a server for such calls.
+// dial options. gRPC still requires that option, and rejects insecure credentials together with
+// per-RPC credentials that require TLS, so pass credentials.NewTLS(nil) in that case. [NewServer]
+// returns a server for such calls.
 package donagrpc
 
 import (

@@ -227,7 +227,8 @@ func (s *Server) httpServer(handler http.Handler) *http.Server {
 
 func (s *Server) shutdown(server *http.Server, l *listener, abort func()) {
 	deadline := time.Now().Add(s.config.ShutdownTimeout)
-	// Shutdown drops the requests that net/http has not started, so let them arrive first.
+	// Shutdown drops the requests that net/http has not started, so let them arrive first. A new
+	// connection that has sent nothing yet extends this wait, for at most its header timeout.
 	quiet := time.Now()
 	await(deadline, func() bool {
 		if l.silent.Load() > 0 {
