@@ -24,7 +24,7 @@ var detailKeys = func() map[string]string {
 		shared   = "consumers! allowed_regions"
 	)
 	return map[string]string{
-		"flag.set":      "flag! rollout_percent! rollout_variant disabled rules rules_sha256",
+		"flag.set":      "flag! rollout_percent! rollout_variant disabled rules rules_sha256 action! changed previous_percent",
 		"flag.delete":   "flag! rollout_percent rollout_variant disabled rules rules_sha256",
 		"flag.exposure": "flag! variant reason! config_version! count! others others_count",
 		"rollout.start": "id! canary! stable! steps! step_seconds! max_error_percent! min_requests! queries",

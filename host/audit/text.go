@@ -73,6 +73,8 @@ func factValue(key, value string) string {
 		return instant(value)
 	case "reason", "note", "exit", "settings", "missing", "advisory", "name":
 		return value // free text
+	case "variant", "rollout_variant", "default_variant", "value":
+		return value // true and false are names here
 	}
 	switch value {
 	case "true":

@@ -37,7 +37,7 @@ func TestEntriesInWords(t *testing.T) {
 	for entry, want := range map[string]string{
 		"flag.set flag=f action=update changed=disabled rollout_percent=0":                                  "Flag enabled | f: now enabled",
 		"flag.set flag=f action=revert changed=rollout_percent,rules previous_percent=5 rollout_percent=10": "Flag reverted | f: percentage from 5% to 10%; rules changed; still enabled",
-		"flag.set flag=f disabled=true rollout_percent=25":                                                  "Flag changed | f: disabled | Percentage 25%",
+		"flag.set flag=f disabled=true rollout_percent=25 default_variant=false":                            "Flag changed | f: disabled | Default variant false | Percentage 25%",
 		"flag.set flag=segment:staff action=create rules=1 rules_sha256=ab type=bool":                       "Segment created | staff | Rules 1",
 		"policy.set changed=cross_boundary,residency allowed_regions=a,b":                                   "Policy changed | Calls across boundaries are now forbidden; allowed regions are now a, b",
 		"region.set region=zurich boundary=ch previous_boundary=eu":                                         "Region changed | zurich: boundary from eu to ch",

@@ -71,8 +71,7 @@ step("shows call totals as a table, and downloads the calls that left a boundary
   await open("audit?service=web");
   await sees("Calls across boundaries are now allowed");
   const output = await verify((await download()).dir);
-  console.log(output);
-  assert.match(output, /\b5\b.*exception/);
+  assert.match(output, /exception: 5/);
   await search("left ch under an exception");
   await until(async () => [...new Set(await titles())].join() === "Calls between regions");
   const calls = await timeline().locator("td[data-label=Calls]").allInnerTexts();
@@ -92,14 +91,14 @@ step("lists and downloads the range that the fields show", async () => {
   const seconds = (local) => page.evaluate((text) => Date.parse(text) / 1000, local);
   const { report } = await download();
   assert.deepEqual(
-    [report.from_unix, report.to_unix],
+    [report.asked.from_unix, report.asked.to_unix],
     [await seconds("2020-01-01T00:00"), await seconds("2020-01-02T00:00:59")],
   );
 
   await link("web").click();
   await sees("Policy changed");
   assert.deepEqual([await field("From").inputValue(), await field("To").inputValue()], ["", ""]);
-  assert.ok(!(await download()).report.to_unix);
+  assert.ok(!(await download()).report.asked.to_unix);
 
   await open("audit?service=web&to=2020-02-31T00:00");
   await sees("Policy changed");

@@ -337,7 +337,7 @@ step("flips a flag without losing its rules or a concurrent edit", async () => {
   await page.getByRole("switch", { name: "banner", checked: false }).click();
   await dona("flag set web banner --default other");
   await button("Enable").click();
-  await sees("banner was changed since you read it", dialog().getByRole("alert"));
+  await sees('"banner" was changed since you read it', dialog().getByRole("alert"));
   await inspect();
   await confirm("Cancel");
   assert.equal((await flag()).default_variant, "other");

@@ -28,10 +28,13 @@ const evaluates = (flag, on, off) =>
   until(async () => {
     const found = [];
     for (const targetingKey of [...on, ...off]) {
-      const response = await page.request.post(`https://${TEST_OTHER_HTTP}/ofrep/v1/evaluate/flags/${flag}`, {
-        headers: { Authorization: `Bearer ${evaluator}` },
-        data: { context: { targetingKey } },
-      });
+      const response = await page.request.post(
+        `https://${TEST_OTHER_HTTP}/services/web/ofrep/v1/evaluate/flags/${flag}`,
+        {
+          headers: { Authorization: `Bearer ${evaluator}` },
+          data: { context: { targetingKey } },
+        },
+      );
       assert.ok(response.ok(), await response.text());
       if ((await response.json()).value === true) found.push(targetingKey);
     }
@@ -172,7 +175,7 @@ step("explains an edit through the other host, and an invalid field, in the page
   await field("Reason").fill("");
   await throughOther("flag set web offer --match '@unit in u9 -> true'");
   await button("Enable").click();
-  await sees("flag offer was changed since you read it", alert);
+  await sees('flag "offer" was changed since you read it', alert);
   await inspect("conflict-switch");
   await confirm("Cancel");
   await evaluates("offer", [], ["u1", "u9"]);

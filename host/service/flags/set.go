@@ -70,10 +70,7 @@ func sameInfo(a, b *donav1.FlagInfo) bool {
 }
 
 func errNoFlag(service, key string) error {
-	if name, segment := strings.CutPrefix(key, flagrule.SegmentPrefix); segment {
-		return refusal.New(refusal.NotFound, "service %s has no segment %s", service, limits.Quote(name))
-	}
-	return refusal.New(refusal.NotFound, "service %s has no flag %s", service, limits.Quote(key))
+	return refusal.New(refusal.NotFound, "service %s has no %s", service, quoteKey(key))
 }
 
 func checkFlagVersion(key string, expected, version uint64) error {
@@ -81,11 +78,18 @@ func checkFlagVersion(key string, expected, version uint64) error {
 		return nil
 	}
 	if version == 0 {
-		return refusal.New(refusal.Precondition, "%s was deleted since you read it", flagrule.Describe(key))
+		return refusal.New(refusal.Precondition, "%s was deleted since you read it", quoteKey(key))
 	}
 	return errChanged(key)
 }
 
 func errChanged(key string) error {
-	return refusal.New(refusal.Precondition, "%s was changed since you read it; review that change, and try again", flagrule.Describe(key))
+	return refusal.New(refusal.Precondition, "%s was changed since you read it; review that change, and try again", quoteKey(key))
+}
+
+func quoteKey(key string) string {
+	if name, segment := strings.CutPrefix(key, flagrule.SegmentPrefix); segment {
+		return "segment " + limits.Quote(name)
+	}
+	return "flag " + limits.Quote(key)
 }

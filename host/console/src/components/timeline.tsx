@@ -78,7 +78,7 @@ export function Timeline({ entries, linkRollouts }: { entries: AuditEntry[]; lin
               {linkRollouts && entry.kind?.startsWith("rollout.") && (
                 <a href={rolloutLink(entry.service, entry.detail?.id)}>Rollout</a>
               )}
-              {entry.kind?.startsWith("flag.") && entry.detail?.flag && (
+              {entry.kind !== "flag.exposure" && entry.detail?.flag && (
                 <a href={flagLink(entry.service, entry.detail.flag)}>Flag</a>
               )}
               <button type="button" class="link" onClick={() => showEntry(entry)}>

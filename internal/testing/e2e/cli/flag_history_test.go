@@ -29,7 +29,7 @@ func TestFlagHistory(t *testing.T) {
 		{0, "explain web --flag dark --attr country=DE", "is true"},
 		{0, "flag set web dark --disabled && dona flag revert web dark --to 1", "stays disabled"},
 		{0, "flag revert web dark --to 1 --enable && dona explain web --flag dark --attr country=CH", "is true"},
-		{1, "flag revert web dark --expected-change 2", "read its history again"},
+		{1, "flag revert web dark --expected-change 2", "was changed since you read it"},
 		{0, `flag set web dark --owner "$(printf 'a\342\200\256b')" && dona flag history web dark --limit 1`, `a\u202eb`},
 		{2, `flag set web dark --reason "$(printf 'a\033[2J')"`, "control character"},
 
