@@ -8,6 +8,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/corruption"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -47,7 +48,11 @@ func (s *insightsServer) GetRollout(ctx context.Context, req *donav1.GetRolloutR
 	}
 	err = s.c.Store.View(ctx, func(tx store.ReadTx) (err error) {
 		detail, err = s.c.Rollouts.Detail(tx, req.Service, req.Id)
-		return err
+		if err != nil || !detail.Current {
+			return err
+		}
+		detail.Traffic, err = s.c.Plane.Traffic(tx, req.Service)
+		return corruption.Ignore(err) // the report does not depend on the split
 	})
 	return detail, err
 }

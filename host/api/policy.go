@@ -278,6 +278,7 @@ var Policy = map[string]Rule{
 	donav1.Insights_ListServiceSummaries_FullMethodName: admin(Viewer, Deployer),
 	donav1.Insights_ListRollouts_FullMethodName:         admin(Viewer, Deployer),
 	donav1.Insights_GetRollout_FullMethodName:           admin(Viewer, Deployer),
+	donav1.Insights_GetReleaseActions_FullMethodName:    admin(Viewer, Deployer),
 	donav1.Insights_ListAuditEntries_FullMethodName:     admin(Viewer, Deployer),
 	donav1.Insights_GetEvidence_FullMethodName:          admin(Viewer, Deployer),
 	donav1.Insights_Explain_FullMethodName:              admin(Viewer, Deployer),

@@ -101,6 +101,9 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 		if err := s.Plane.AddVariantStatus(tx, built, reply); err != nil {
 			return err
 		}
+		if reply.Traffic, err = built.Traffic(tx); err != nil {
+			return err
+		}
 		if err := addConnectionStatus(tx, built, reply); err != nil {
 			return err
 		}

@@ -25,8 +25,10 @@ func (p *Plane) Overview(tx store.ReadTx, service string) (*donav1.ServiceSummar
 	for _, cell := range head.Cells {
 		s.ServingEndpoints += cell.Live
 	}
+	var trafficErr error
 	s.RecentQuarantines, err = p.recentQuarantines(tx, service)
-	return s, err
+	s.Traffic, trafficErr = p.Traffic(tx, service)
+	return s, cmp.Or(err, trafficErr)
 }
 
 // recentQuarantines omits old quarantines, because they never expire.

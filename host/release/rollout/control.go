@@ -32,25 +32,7 @@ func (c *Controller) Control(ctx context.Context, actor string, req *donav1.Cont
 	var event Event
 	var after *statev1.Rollout
 	err := c.o.Store.Update(ctx, store.Hard, func(tx store.Tx) (err error) {
-		status, event, after = nil, None, nil
-		if err := c.mustExist(tx, service); err != nil {
-			return err
-		}
-		if err := mustBeNewest(tx, service, req.GetRolloutId()); err != nil {
-			return err
-		}
-		switch op, isOp := opOf(req.GetAction()); {
-		case isOp && op == RollBack:
-			after, event, err = c.rollBack(tx, actor, req)
-		case isOp:
-			after, event, err = c.carryOut(tx, actor, service, command{op, req.GetReason(), req.GetWithdrawal()})
-		case req.GetAction() == donav1.ControlRolloutRequest_ACTION_ROLLBACK_TO:
-			after, event, err = c.rollBackTo(tx, actor, req)
-		case req.GetAction() == donav1.ControlRolloutRequest_ACTION_ACCEPT_DIFFERENCE:
-			err = c.acceptIfEffective(tx, actor, req)
-		default:
-			err = c.allowAgain(tx, actor, service, req.GetVariant(), liftReason(req.GetReason()))
-		}
+		after, event, err = c.control(tx, actor, req)
 		if err != nil {
 			return err
 		}
@@ -66,6 +48,28 @@ func (c *Controller) Control(ctx context.Context, actor string, req *donav1.Cont
 		status = &donav1.RolloutStatus{Service: service, Cause: donav1.RolloutStatus_CAUSE_OTHER}
 	}
 	return status, nil
+}
+
+// control is Control inside tx. The record is nil unless the request acts on a rollout.
+func (c *Controller) control(tx store.Tx, actor string, req *donav1.ControlRolloutRequest) (*statev1.Rollout, Event, error) {
+	service := req.GetService()
+	if err := c.mustExist(tx, service); err != nil {
+		return nil, None, err
+	}
+	if err := mustBeNewest(tx, service, req.GetRolloutId()); err != nil {
+		return nil, None, err
+	}
+	switch op, isOp := opOf(req.GetAction()); {
+	case isOp && op == RollBack:
+		return c.rollBack(tx, actor, req)
+	case isOp:
+		return c.carryOut(tx, actor, service, command{op, req.GetReason(), req.GetWithdrawal()})
+	case req.GetAction() == donav1.ControlRolloutRequest_ACTION_ROLLBACK_TO:
+		return c.rollBackTo(tx, actor, req)
+	case req.GetAction() == donav1.ControlRolloutRequest_ACTION_ACCEPT_DIFFERENCE:
+		return nil, None, c.acceptIfEffective(tx, actor, req)
+	}
+	return nil, None, c.allowAgain(tx, actor, service, req.GetVariant(), liftReason(req.GetReason()))
 }
 
 // allowAgain lets a variant that was rolled back or aborted be released again.

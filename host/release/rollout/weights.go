@@ -87,37 +87,11 @@ func (c *Controller) SetWeights(ctx context.Context, actor string, req *donav1.S
 		return err
 	}
 	service, shares := req.GetService(), req.GetShares()
-	var listed []string
-	largest := 0
-	for i, s := range shares {
-		listed = append(listed, s.GetVariant()+"="+units.Percent(s.GetBasisPoints()))
-		if s.GetBasisPoints() > shares[largest].GetBasisPoints() {
-			largest = i
-		}
-	}
 	var replaced *statev1.Rollout
 	ctx = store.WithPriority(ctx, store.Critical) // without a rollout, this is the way back
 	set := func(tx store.Tx) (err error) {
-		if err := c.mustExist(tx, service); err != nil {
-			return err
-		}
-		if replaced, err = c.supersedeDeferred(tx, actor, service); err != nil {
-			return err
-		}
-		if err := allow(tx); err != nil {
-			return err
-		}
-		if err := c.canServe(tx, service, shares); err != nil {
-			return err
-		}
-		if err := c.putWeights(tx, service, weightsOf(shares, largest)); err != nil {
-			return err
-		}
-		if err := c.variants.Serve(tx, service, variants.WithTraffic(weightsOf(shares, largest))); err != nil {
-			return err
-		}
-		return c.o.Audit.Append(tx, service, audit.Entry{Kind: "weights.set", Actor: actor,
-			Detail: map[string]string{"weights": audit.Value(listed), "reason": req.GetReason()}})
+		replaced, err = c.setWeights(tx, actor, req, allow)
+		return err
 	}
 	err := c.o.Store.Update(ctx, store.Hard, set)
 	if rejection := err; errors.Is(err, replication.ErrTooFew) {
@@ -132,6 +106,43 @@ func (c *Controller) SetWeights(ctx context.Context, actor string, req *donav1.S
 		c.took(service, Replaced, replaced)
 	}
 	return err
+}
+
+// setWeights is SetWeights inside tx. It returns the rollout that it has superseded, or nil.
+func (c *Controller) setWeights(tx store.Tx, actor string, req *donav1.SetWeightsRequest, allow func(store.ReadTx) error) (*statev1.Rollout, error) {
+	service, shares := req.GetService(), req.GetShares()
+	var listed []string
+	largest := 0
+	for i, s := range shares {
+		listed = append(listed, s.GetVariant()+"="+units.Percent(s.GetBasisPoints()))
+		if s.GetBasisPoints() > shares[largest].GetBasisPoints() {
+			largest = i
+		}
+	}
+	if err := c.mustExist(tx, service); err != nil {
+		return nil, err
+	}
+	if err := mustBeNewest(tx, service, req.GetRolloutId()); err != nil {
+		return nil, err
+	}
+	replaced, err := c.supersedeDeferred(tx, actor, service)
+	if err != nil {
+		return nil, err
+	}
+	if err := allow(tx); err != nil {
+		return nil, err
+	}
+	if err := c.canServe(tx, service, shares); err != nil {
+		return nil, err
+	}
+	if err := c.putWeights(tx, service, weightsOf(shares, largest)); err != nil {
+		return nil, err
+	}
+	if err := c.variants.Serve(tx, service, variants.WithTraffic(weightsOf(shares, largest))); err != nil {
+		return nil, err
+	}
+	return replaced, c.o.Audit.Append(tx, service, audit.Entry{Kind: "weights.set", Actor: actor,
+		Detail: map[string]string{"weights": audit.Value(listed), "reason": req.GetReason()}})
 }
 
 func (c *Controller) supersedeDeferred(tx store.Tx, actor, service string) (*statev1.Rollout, error) {

@@ -248,6 +248,8 @@ func Summarize(results *donav1.TestResults) *donav1.TestSummary {
 		RegressionCount: uint32(len(e.Regressions)), Regressions: first(e.Regressions),
 		FailingCount: uint32(len(e.Failing)), Failing: first(e.Failing),
 		FlakyCount: uint32(len(e.Flaky)), Flaky: first(e.Flaky),
+		UnmatchedCount: uint32(len(e.Unmatched)), Unmatched: first(e.Unmatched),
+		AmbiguousCount: uint32(len(e.Ambiguous)), Ambiguous: first(e.Ambiguous),
 		Message: results.GetMessage(), MessageTest: results.GetMessageTest(),
 	}
 }

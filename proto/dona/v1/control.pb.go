@@ -570,7 +570,7 @@ func (x Condition_Operator) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Condition_Operator.Descriptor instead.
 func (Condition_Operator) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{22, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{23, 0}
 }
 
 type TargetingRule_Operator int32
@@ -655,7 +655,7 @@ func (x TargetingRule_Operator) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TargetingRule_Operator.Descriptor instead.
 func (TargetingRule_Operator) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{25, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{26, 0}
 }
 
 type CallAccount_State int32
@@ -708,7 +708,7 @@ func (x CallAccount_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CallAccount_State.Descriptor instead.
 func (CallAccount_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{29, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{30, 0}
 }
 
 type AuditEvent_Decision int32
@@ -757,7 +757,7 @@ func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AuditEvent_Decision.Descriptor instead.
 func (AuditEvent_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44, 0}
 }
 
 type AnalysisQuery_When int32
@@ -806,7 +806,7 @@ func (x AnalysisQuery_When) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AnalysisQuery_When.Descriptor instead.
 func (AnalysisQuery_When) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 0}
 }
 
 type ControlRolloutRequest_Action int32
@@ -883,7 +883,7 @@ func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlRolloutRequest_Action.Descriptor instead.
 func (ControlRolloutRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 0}
 }
 
 // Offer nothing for an unknown value.
@@ -942,7 +942,7 @@ func (x Alert_Remedy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Alert_Remedy.Descriptor instead.
 func (Alert_Remedy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 0}
 }
 
 type Alert_Kind int32
@@ -1036,7 +1036,7 @@ func (x Alert_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Alert_Kind.Descriptor instead.
 func (Alert_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 1}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 1}
 }
 
 // Treat an unknown value like CAUSE_OTHER. A deferred rollback or abort keeps its cause.
@@ -1110,7 +1110,7 @@ func (x RolloutStatus_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_Cause.Descriptor instead.
 func (RolloutStatus_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 0}
 }
 
 type RolloutStatus_State int32
@@ -1177,7 +1177,7 @@ func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_State.Descriptor instead.
 func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 1}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 1}
 }
 
 type ReleaseSummary_Level int32
@@ -1232,7 +1232,7 @@ func (x ReleaseSummary_Level) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReleaseSummary_Level.Descriptor instead.
 func (ReleaseSummary_Level) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54, 0}
 }
 
 // The comments name the ControlRolloutRequest that has the same effect as the command.
@@ -1300,7 +1300,7 @@ func (x ReleaseSummary_Action_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReleaseSummary_Action_Kind.Descriptor instead.
 func (ReleaseSummary_Action_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 1, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54, 1, 0}
 }
 
 type AfterPromotionStatus_State int32
@@ -1364,7 +1364,7 @@ func (x AfterPromotionStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AfterPromotionStatus_State.Descriptor instead.
 func (AfterPromotionStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56, 0}
 }
 
 // Treat an unknown value like CAUSE_OTHER.
@@ -1435,7 +1435,7 @@ func (x AnalysisResult_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AnalysisResult_Cause.Descriptor instead.
 func (AnalysisResult_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57, 0}
 }
 
 type StartDeploymentRequest_Strategy int32
@@ -1487,7 +1487,7 @@ func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StartDeploymentRequest_Strategy.Descriptor instead.
 func (StartDeploymentRequest_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{62, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{63, 0}
 }
 
 type Deployment_State int32
@@ -1545,7 +1545,7 @@ func (x Deployment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Deployment_State.Descriptor instead.
 func (Deployment_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{63, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{64, 0}
 }
 
 type EndpointHealth_State int32
@@ -1597,7 +1597,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{77, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{78, 0}
 }
 
 type ShapeObservation_Result int32
@@ -1649,7 +1649,7 @@ func (x ShapeObservation_Result) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ShapeObservation_Result.Descriptor instead.
 func (ShapeObservation_Result) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{105, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{106, 0}
 }
 
 // Why a run has no results.
@@ -1711,7 +1711,7 @@ func (x TestRun_Problem) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TestRun_Problem.Descriptor instead.
 func (TestRun_Problem) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{107, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{108, 0}
 }
 
 type TestCase_Outcome int32
@@ -1763,7 +1763,7 @@ func (x TestCase_Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TestCase_Outcome.Descriptor instead.
 func (TestCase_Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{108, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{109, 0}
 }
 
 type Empty struct {
@@ -3378,6 +3378,7 @@ type SetWeightsRequest struct {
 	Shares        []*VariantShare        `protobuf:"bytes,2,rep,name=shares,proto3" json:"shares,omitempty"` // add up to 10,000 basis points
 	Clear         bool                   `protobuf:"varint,3,opt,name=clear,proto3" json:"clear,omitempty"`  // remove the split: all variants serve
 	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	RolloutId     string                 `protobuf:"bytes,5,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"` // if set, the request fails unless this is the service's newest rollout
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3440,6 +3441,13 @@ func (x *SetWeightsRequest) GetReason() string {
 	return ""
 }
 
+func (x *SetWeightsRequest) GetRolloutId() string {
+	if x != nil {
+		return x.RolloutId
+	}
+	return ""
+}
+
 type VariantShare struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Variant       string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
@@ -3492,6 +3500,62 @@ func (x *VariantShare) GetBasisPoints() uint32 {
 	return 0
 }
 
+// Where callers send the requests that no flag routes. It differs from the weights while a variant
+// with weight cannot serve.
+type TrafficSplit struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The variants with weight or on standby, and any other that serves. All shares are 0 if none can
+	// serve. Empty = there are no weights, so all variants serve.
+	Shares        []*VariantShare          `protobuf:"bytes,1,rep,name=shares,proto3" json:"shares,omitempty"`
+	Boundaries    []*TrafficSplit_Boundary `protobuf:"bytes,2,rep,name=boundaries,proto3" json:"boundaries,omitempty"` // those whose callers get other shares
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrafficSplit) Reset() {
+	*x = TrafficSplit{}
+	mi := &file_dona_v1_control_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrafficSplit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrafficSplit) ProtoMessage() {}
+
+func (x *TrafficSplit) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrafficSplit.ProtoReflect.Descriptor instead.
+func (*TrafficSplit) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *TrafficSplit) GetShares() []*VariantShare {
+	if x != nil {
+		return x.Shares
+	}
+	return nil
+}
+
+func (x *TrafficSplit) GetBoundaries() []*TrafficSplit_Boundary {
+	if x != nil {
+		return x.Boundaries
+	}
+	return nil
+}
+
 // The regions that may serve this service. Evaluated first and never relaxed by later
 // steps.
 type ResidencyPolicy struct {
@@ -3504,7 +3568,7 @@ type ResidencyPolicy struct {
 
 func (x *ResidencyPolicy) Reset() {
 	*x = ResidencyPolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3516,7 +3580,7 @@ func (x *ResidencyPolicy) String() string {
 func (*ResidencyPolicy) ProtoMessage() {}
 
 func (x *ResidencyPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3529,7 +3593,7 @@ func (x *ResidencyPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResidencyPolicy.ProtoReflect.Descriptor instead.
 func (*ResidencyPolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ResidencyPolicy) GetAllowedRegions() []string {
@@ -3574,7 +3638,7 @@ type FlagRule struct {
 
 func (x *FlagRule) Reset() {
 	*x = FlagRule{}
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3586,7 +3650,7 @@ func (x *FlagRule) String() string {
 func (*FlagRule) ProtoMessage() {}
 
 func (x *FlagRule) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3599,7 +3663,7 @@ func (x *FlagRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagRule.ProtoReflect.Descriptor instead.
 func (*FlagRule) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *FlagRule) GetFlag() string {
@@ -3710,7 +3774,7 @@ type FlagValue struct {
 
 func (x *FlagValue) Reset() {
 	*x = FlagValue{}
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3722,7 +3786,7 @@ func (x *FlagValue) String() string {
 func (*FlagValue) ProtoMessage() {}
 
 func (x *FlagValue) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3735,7 +3799,7 @@ func (x *FlagValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagValue.ProtoReflect.Descriptor instead.
 func (*FlagValue) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *FlagValue) GetVariant() string {
@@ -3773,7 +3837,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3785,7 +3849,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3798,7 +3862,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Condition) GetSubject() isCondition_Subject {
@@ -3919,7 +3983,7 @@ type Bucketing struct {
 
 func (x *Bucketing) Reset() {
 	*x = Bucketing{}
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3931,7 +3995,7 @@ func (x *Bucketing) String() string {
 func (*Bucketing) ProtoMessage() {}
 
 func (x *Bucketing) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3944,7 +4008,7 @@ func (x *Bucketing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucketing.ProtoReflect.Descriptor instead.
 func (*Bucketing) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Bucketing) GetAttribute() string {
@@ -3978,7 +4042,7 @@ type SplitShare struct {
 
 func (x *SplitShare) Reset() {
 	*x = SplitShare{}
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3990,7 +4054,7 @@ func (x *SplitShare) String() string {
 func (*SplitShare) ProtoMessage() {}
 
 func (x *SplitShare) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4003,7 +4067,7 @@ func (x *SplitShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitShare.ProtoReflect.Descriptor instead.
 func (*SplitShare) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SplitShare) GetVariant() string {
@@ -4039,7 +4103,7 @@ type TargetingRule struct {
 
 func (x *TargetingRule) Reset() {
 	*x = TargetingRule{}
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4051,7 +4115,7 @@ func (x *TargetingRule) String() string {
 func (*TargetingRule) ProtoMessage() {}
 
 func (x *TargetingRule) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4064,7 +4128,7 @@ func (x *TargetingRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetingRule.ProtoReflect.Descriptor instead.
 func (*TargetingRule) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TargetingRule) GetAttribute() string {
@@ -4132,7 +4196,7 @@ type SetFlagRequest struct {
 
 func (x *SetFlagRequest) Reset() {
 	*x = SetFlagRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4144,7 +4208,7 @@ func (x *SetFlagRequest) String() string {
 func (*SetFlagRequest) ProtoMessage() {}
 
 func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4157,7 +4221,7 @@ func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetFlagRequest.ProtoReflect.Descriptor instead.
 func (*SetFlagRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SetFlagRequest) GetRule() *FlagRule {
@@ -4216,7 +4280,7 @@ type FlagInfo struct {
 
 func (x *FlagInfo) Reset() {
 	*x = FlagInfo{}
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4228,7 +4292,7 @@ func (x *FlagInfo) String() string {
 func (*FlagInfo) ProtoMessage() {}
 
 func (x *FlagInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4241,7 +4305,7 @@ func (x *FlagInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagInfo.ProtoReflect.Descriptor instead.
 func (*FlagInfo) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *FlagInfo) GetDescription() string {
@@ -4296,7 +4360,7 @@ type StatsBatch struct {
 
 func (x *StatsBatch) Reset() {
 	*x = StatsBatch{}
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4308,7 +4372,7 @@ func (x *StatsBatch) String() string {
 func (*StatsBatch) ProtoMessage() {}
 
 func (x *StatsBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4321,7 +4385,7 @@ func (x *StatsBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatsBatch.ProtoReflect.Descriptor instead.
 func (*StatsBatch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *StatsBatch) GetCalls() []*CallOutcome {
@@ -4480,7 +4544,7 @@ type CallAccount struct {
 
 func (x *CallAccount) Reset() {
 	*x = CallAccount{}
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4492,7 +4556,7 @@ func (x *CallAccount) String() string {
 func (*CallAccount) ProtoMessage() {}
 
 func (x *CallAccount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4505,7 +4569,7 @@ func (x *CallAccount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallAccount.ProtoReflect.Descriptor instead.
 func (*CallAccount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CallAccount) GetCalls() uint64 {
@@ -4608,7 +4672,7 @@ type RouteWatch struct {
 
 func (x *RouteWatch) Reset() {
 	*x = RouteWatch{}
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4620,7 +4684,7 @@ func (x *RouteWatch) String() string {
 func (*RouteWatch) ProtoMessage() {}
 
 func (x *RouteWatch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4633,7 +4697,7 @@ func (x *RouteWatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteWatch.ProtoReflect.Descriptor instead.
 func (*RouteWatch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RouteWatch) GetTests() []*RouteTest {
@@ -4690,7 +4754,7 @@ type RouteTest struct {
 
 func (x *RouteTest) Reset() {
 	*x = RouteTest{}
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4702,7 +4766,7 @@ func (x *RouteTest) String() string {
 func (*RouteTest) ProtoMessage() {}
 
 func (x *RouteTest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4715,7 +4779,7 @@ func (x *RouteTest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteTest.ProtoReflect.Descriptor instead.
 func (*RouteTest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RouteTest) GetVariant() string {
@@ -4804,7 +4868,7 @@ type RehearsalSettings struct {
 
 func (x *RehearsalSettings) Reset() {
 	*x = RehearsalSettings{}
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4816,7 +4880,7 @@ func (x *RehearsalSettings) String() string {
 func (*RehearsalSettings) ProtoMessage() {}
 
 func (x *RehearsalSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4829,7 +4893,7 @@ func (x *RehearsalSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RehearsalSettings.ProtoReflect.Descriptor instead.
 func (*RehearsalSettings) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RehearsalSettings) GetExclude() []string {
@@ -4880,7 +4944,7 @@ type BakeSettings struct {
 
 func (x *BakeSettings) Reset() {
 	*x = BakeSettings{}
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4892,7 +4956,7 @@ func (x *BakeSettings) String() string {
 func (*BakeSettings) ProtoMessage() {}
 
 func (x *BakeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4905,7 +4969,7 @@ func (x *BakeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeSettings.ProtoReflect.Descriptor instead.
 func (*BakeSettings) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *BakeSettings) GetVariant() string {
@@ -4952,7 +5016,7 @@ type RehearsalReport struct {
 
 func (x *RehearsalReport) Reset() {
 	*x = RehearsalReport{}
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4964,7 +5028,7 @@ func (x *RehearsalReport) String() string {
 func (*RehearsalReport) ProtoMessage() {}
 
 func (x *RehearsalReport) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4977,7 +5041,7 @@ func (x *RehearsalReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RehearsalReport.ProtoReflect.Descriptor instead.
 func (*RehearsalReport) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RehearsalReport) GetService() string {
@@ -5046,7 +5110,7 @@ type Page struct {
 
 func (x *Page) Reset() {
 	*x = Page{}
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5058,7 +5122,7 @@ func (x *Page) String() string {
 func (*Page) ProtoMessage() {}
 
 func (x *Page) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5071,7 +5135,7 @@ func (x *Page) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Page.ProtoReflect.Descriptor instead.
 func (*Page) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Page) GetUrl() string {
@@ -5132,7 +5196,7 @@ type RouteOpinions struct {
 
 func (x *RouteOpinions) Reset() {
 	*x = RouteOpinions{}
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5144,7 +5208,7 @@ func (x *RouteOpinions) String() string {
 func (*RouteOpinions) ProtoMessage() {}
 
 func (x *RouteOpinions) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5157,7 +5221,7 @@ func (x *RouteOpinions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteOpinions.ProtoReflect.Descriptor instead.
 func (*RouteOpinions) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RouteOpinions) GetRoute() string {
@@ -5222,7 +5286,7 @@ type RoutingProblems struct {
 
 func (x *RoutingProblems) Reset() {
 	*x = RoutingProblems{}
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5234,7 +5298,7 @@ func (x *RoutingProblems) String() string {
 func (*RoutingProblems) ProtoMessage() {}
 
 func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5247,7 +5311,7 @@ func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoutingProblems.ProtoReflect.Descriptor instead.
 func (*RoutingProblems) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RoutingProblems) GetService() string {
@@ -5290,7 +5354,7 @@ type CertificateProblem struct {
 
 func (x *CertificateProblem) Reset() {
 	*x = CertificateProblem{}
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5302,7 +5366,7 @@ func (x *CertificateProblem) String() string {
 func (*CertificateProblem) ProtoMessage() {}
 
 func (x *CertificateProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5315,7 +5379,7 @@ func (x *CertificateProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateProblem.ProtoReflect.Descriptor instead.
 func (*CertificateProblem) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CertificateProblem) GetDomain() string {
@@ -5355,7 +5419,7 @@ type FlagUse struct {
 
 func (x *FlagUse) Reset() {
 	*x = FlagUse{}
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5367,7 +5431,7 @@ func (x *FlagUse) String() string {
 func (*FlagUse) ProtoMessage() {}
 
 func (x *FlagUse) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5380,7 +5444,7 @@ func (x *FlagUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagUse.ProtoReflect.Descriptor instead.
 func (*FlagUse) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *FlagUse) GetService() string {
@@ -5441,7 +5505,7 @@ type OpenCalls struct {
 
 func (x *OpenCalls) Reset() {
 	*x = OpenCalls{}
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5453,7 +5517,7 @@ func (x *OpenCalls) String() string {
 func (*OpenCalls) ProtoMessage() {}
 
 func (x *OpenCalls) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5466,7 +5530,7 @@ func (x *OpenCalls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenCalls.ProtoReflect.Descriptor instead.
 func (*OpenCalls) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *OpenCalls) GetService() string {
@@ -5573,7 +5637,7 @@ type CallOutcome struct {
 
 func (x *CallOutcome) Reset() {
 	*x = CallOutcome{}
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5585,7 +5649,7 @@ func (x *CallOutcome) String() string {
 func (*CallOutcome) ProtoMessage() {}
 
 func (x *CallOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5598,7 +5662,7 @@ func (x *CallOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
 func (*CallOutcome) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CallOutcome) GetService() string {
@@ -5737,7 +5801,7 @@ type Exposure struct {
 
 func (x *Exposure) Reset() {
 	*x = Exposure{}
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5749,7 +5813,7 @@ func (x *Exposure) String() string {
 func (*Exposure) ProtoMessage() {}
 
 func (x *Exposure) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5762,7 +5826,7 @@ func (x *Exposure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exposure.ProtoReflect.Descriptor instead.
 func (*Exposure) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Exposure) GetFlag() string {
@@ -5840,7 +5904,7 @@ type AuditEvent struct {
 
 func (x *AuditEvent) Reset() {
 	*x = AuditEvent{}
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5852,7 +5916,7 @@ func (x *AuditEvent) String() string {
 func (*AuditEvent) ProtoMessage() {}
 
 func (x *AuditEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5865,7 +5929,7 @@ func (x *AuditEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvent.ProtoReflect.Descriptor instead.
 func (*AuditEvent) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *AuditEvent) GetService() string {
@@ -5950,7 +6014,7 @@ type AppliedConfig struct {
 
 func (x *AppliedConfig) Reset() {
 	*x = AppliedConfig{}
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5962,7 +6026,7 @@ func (x *AppliedConfig) String() string {
 func (*AppliedConfig) ProtoMessage() {}
 
 func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5975,7 +6039,7 @@ func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedConfig.ProtoReflect.Descriptor instead.
 func (*AppliedConfig) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *AppliedConfig) GetService() string {
@@ -6024,7 +6088,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6036,7 +6100,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6049,7 +6113,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ReportAck) GetAcceptedSequence() uint64 {
@@ -6165,7 +6229,7 @@ type StartRolloutRequest struct {
 
 func (x *StartRolloutRequest) Reset() {
 	*x = StartRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6177,7 +6241,7 @@ func (x *StartRolloutRequest) String() string {
 func (*StartRolloutRequest) ProtoMessage() {}
 
 func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6190,7 +6254,7 @@ func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRolloutRequest.ProtoReflect.Descriptor instead.
 func (*StartRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *StartRolloutRequest) GetService() string {
@@ -6500,7 +6564,7 @@ type ExploreLogin struct {
 
 func (x *ExploreLogin) Reset() {
 	*x = ExploreLogin{}
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6512,7 +6576,7 @@ func (x *ExploreLogin) String() string {
 func (*ExploreLogin) ProtoMessage() {}
 
 func (x *ExploreLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6525,7 +6589,7 @@ func (x *ExploreLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExploreLogin.ProtoReflect.Descriptor instead.
 func (*ExploreLogin) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ExploreLogin) GetPage() string {
@@ -6560,7 +6624,7 @@ type RolloutStep struct {
 
 func (x *RolloutStep) Reset() {
 	*x = RolloutStep{}
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6572,7 +6636,7 @@ func (x *RolloutStep) String() string {
 func (*RolloutStep) ProtoMessage() {}
 
 func (x *RolloutStep) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6585,7 +6649,7 @@ func (x *RolloutStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStep.ProtoReflect.Descriptor instead.
 func (*RolloutStep) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RolloutStep) GetBasisPoints() uint32 {
@@ -6639,7 +6703,7 @@ type AnalysisQuery struct {
 
 func (x *AnalysisQuery) Reset() {
 	*x = AnalysisQuery{}
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6651,7 +6715,7 @@ func (x *AnalysisQuery) String() string {
 func (*AnalysisQuery) ProtoMessage() {}
 
 func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6664,7 +6728,7 @@ func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisQuery.ProtoReflect.Descriptor instead.
 func (*AnalysisQuery) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *AnalysisQuery) GetName() string {
@@ -6808,7 +6872,7 @@ type ControlRolloutRequest struct {
 
 func (x *ControlRolloutRequest) Reset() {
 	*x = ControlRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6820,7 +6884,7 @@ func (x *ControlRolloutRequest) String() string {
 func (*ControlRolloutRequest) ProtoMessage() {}
 
 func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6833,7 +6897,7 @@ func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ControlRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ControlRolloutRequest) GetService() string {
@@ -6906,7 +6970,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6918,7 +6982,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6931,7 +6995,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Alert) GetKind() Alert_Kind {
@@ -7059,7 +7123,7 @@ type RolloutStatus struct {
 
 func (x *RolloutStatus) Reset() {
 	*x = RolloutStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7071,7 +7135,7 @@ func (x *RolloutStatus) String() string {
 func (*RolloutStatus) ProtoMessage() {}
 
 func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7084,7 +7148,7 @@ func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStatus.ProtoReflect.Descriptor instead.
 func (*RolloutStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RolloutStatus) GetService() string {
@@ -7397,7 +7461,7 @@ type ReleaseSummary struct {
 
 func (x *ReleaseSummary) Reset() {
 	*x = ReleaseSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7409,7 +7473,7 @@ func (x *ReleaseSummary) String() string {
 func (*ReleaseSummary) ProtoMessage() {}
 
 func (x *ReleaseSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7422,7 +7486,7 @@ func (x *ReleaseSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseSummary.ProtoReflect.Descriptor instead.
 func (*ReleaseSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ReleaseSummary) GetLevel() ReleaseSummary_Level {
@@ -7523,7 +7587,7 @@ type BakeStatus struct {
 
 func (x *BakeStatus) Reset() {
 	*x = BakeStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7535,7 +7599,7 @@ func (x *BakeStatus) String() string {
 func (*BakeStatus) ProtoMessage() {}
 
 func (x *BakeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7548,7 +7612,7 @@ func (x *BakeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeStatus.ProtoReflect.Descriptor instead.
 func (*BakeStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *BakeStatus) GetVariant() string {
@@ -7600,7 +7664,7 @@ type AfterPromotionStatus struct {
 
 func (x *AfterPromotionStatus) Reset() {
 	*x = AfterPromotionStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7612,7 +7676,7 @@ func (x *AfterPromotionStatus) String() string {
 func (*AfterPromotionStatus) ProtoMessage() {}
 
 func (x *AfterPromotionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7625,7 +7689,7 @@ func (x *AfterPromotionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AfterPromotionStatus.ProtoReflect.Descriptor instead.
 func (*AfterPromotionStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *AfterPromotionStatus) GetVariant() string {
@@ -7678,7 +7742,7 @@ type AnalysisResult struct {
 
 func (x *AnalysisResult) Reset() {
 	*x = AnalysisResult{}
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7690,7 +7754,7 @@ func (x *AnalysisResult) String() string {
 func (*AnalysisResult) ProtoMessage() {}
 
 func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7703,7 +7767,7 @@ func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisResult.ProtoReflect.Descriptor instead.
 func (*AnalysisResult) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *AnalysisResult) GetName() string {
@@ -7821,7 +7885,7 @@ type VariantStats struct {
 
 func (x *VariantStats) Reset() {
 	*x = VariantStats{}
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7833,7 +7897,7 @@ func (x *VariantStats) String() string {
 func (*VariantStats) ProtoMessage() {}
 
 func (x *VariantStats) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7846,7 +7910,7 @@ func (x *VariantStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantStats.ProtoReflect.Descriptor instead.
 func (*VariantStats) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *VariantStats) GetVariant() string {
@@ -7925,7 +7989,7 @@ type RegisterArtifactRequest struct {
 
 func (x *RegisterArtifactRequest) Reset() {
 	*x = RegisterArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7937,7 +8001,7 @@ func (x *RegisterArtifactRequest) String() string {
 func (*RegisterArtifactRequest) ProtoMessage() {}
 
 func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7950,7 +8014,7 @@ func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterArtifactRequest.ProtoReflect.Descriptor instead.
 func (*RegisterArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RegisterArtifactRequest) GetService() string {
@@ -8003,7 +8067,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8015,7 +8079,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8028,7 +8092,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Artifact) GetService() string {
@@ -8092,7 +8156,7 @@ type CreateReleaseRequest struct {
 
 func (x *CreateReleaseRequest) Reset() {
 	*x = CreateReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8104,7 +8168,7 @@ func (x *CreateReleaseRequest) String() string {
 func (*CreateReleaseRequest) ProtoMessage() {}
 
 func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8117,7 +8181,7 @@ func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CreateReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *CreateReleaseRequest) GetService() string {
@@ -8163,7 +8227,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8175,7 +8239,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8188,7 +8252,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Release) GetService() string {
@@ -8260,7 +8324,7 @@ type StartDeploymentRequest struct {
 
 func (x *StartDeploymentRequest) Reset() {
 	*x = StartDeploymentRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8272,7 +8336,7 @@ func (x *StartDeploymentRequest) String() string {
 func (*StartDeploymentRequest) ProtoMessage() {}
 
 func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8285,7 +8349,7 @@ func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*StartDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *StartDeploymentRequest) GetReleaseId() string {
@@ -8361,7 +8425,7 @@ type Deployment struct {
 
 func (x *Deployment) Reset() {
 	*x = Deployment{}
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8373,7 +8437,7 @@ func (x *Deployment) String() string {
 func (*Deployment) ProtoMessage() {}
 
 func (x *Deployment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8386,7 +8450,7 @@ func (x *Deployment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
 func (*Deployment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Deployment) GetId() string {
@@ -8465,7 +8529,7 @@ type SetIngressRequest struct {
 
 func (x *SetIngressRequest) Reset() {
 	*x = SetIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8477,7 +8541,7 @@ func (x *SetIngressRequest) String() string {
 func (*SetIngressRequest) ProtoMessage() {}
 
 func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8490,7 +8554,7 @@ func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIngressRequest.ProtoReflect.Descriptor instead.
 func (*SetIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *SetIngressRequest) GetService() string {
@@ -8540,7 +8604,7 @@ type SetSharedServiceRequest struct {
 
 func (x *SetSharedServiceRequest) Reset() {
 	*x = SetSharedServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8552,7 +8616,7 @@ func (x *SetSharedServiceRequest) String() string {
 func (*SetSharedServiceRequest) ProtoMessage() {}
 
 func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8565,7 +8629,7 @@ func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSharedServiceRequest.ProtoReflect.Descriptor instead.
 func (*SetSharedServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *SetSharedServiceRequest) GetService() string {
@@ -8628,7 +8692,7 @@ type SetServicePolicyRequest struct {
 
 func (x *SetServicePolicyRequest) Reset() {
 	*x = SetServicePolicyRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8640,7 +8704,7 @@ func (x *SetServicePolicyRequest) String() string {
 func (*SetServicePolicyRequest) ProtoMessage() {}
 
 func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8653,7 +8717,7 @@ func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetServicePolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetServicePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *SetServicePolicyRequest) GetService() string {
@@ -8784,7 +8848,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8796,7 +8860,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8809,7 +8873,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *GetStatusRequest) GetService() string {
@@ -8841,13 +8905,14 @@ type StatusReply struct {
 	StartingEndpoints []*Endpoint       `protobuf:"bytes,17,rep,name=starting_endpoints,json=startingEndpoints,proto3" json:"starting_endpoints,omitempty"`                                                               // not healthy yet, and therefore absent from config
 	Health            *ServiceHealth    `protobuf:"bytes,18,opt,name=health,proto3" json:"health,omitempty"`
 	Connections       *ConnectionStatus `protobuf:"bytes,19,opt,name=connections,proto3" json:"connections,omitempty"` // absent unless the service has mTLS, TCP or a plaintext setting
+	Traffic           *TrafficSplit     `protobuf:"bytes,20,opt,name=traffic,proto3" json:"traffic,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8859,7 +8924,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8872,7 +8937,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *StatusReply) GetConfig() *ConfigSnapshot {
@@ -9008,6 +9073,13 @@ func (x *StatusReply) GetConnections() *ConnectionStatus {
 	return nil
 }
 
+func (x *StatusReply) GetTraffic() *TrafficSplit {
+	if x != nil {
+		return x.Traffic
+	}
+	return nil
+}
+
 // How callers connect to a service, beyond what its snapshot shows.
 type ConnectionStatus struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
@@ -9027,7 +9099,7 @@ type ConnectionStatus struct {
 
 func (x *ConnectionStatus) Reset() {
 	*x = ConnectionStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9039,7 +9111,7 @@ func (x *ConnectionStatus) String() string {
 func (*ConnectionStatus) ProtoMessage() {}
 
 func (x *ConnectionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9052,7 +9124,7 @@ func (x *ConnectionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectionStatus.ProtoReflect.Descriptor instead.
 func (*ConnectionStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ConnectionStatus) GetPlaintextAccepted() bool {
@@ -9122,7 +9194,7 @@ type PlaintextCaller struct {
 
 func (x *PlaintextCaller) Reset() {
 	*x = PlaintextCaller{}
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9134,7 +9206,7 @@ func (x *PlaintextCaller) String() string {
 func (*PlaintextCaller) ProtoMessage() {}
 
 func (x *PlaintextCaller) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9147,7 +9219,7 @@ func (x *PlaintextCaller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaintextCaller.ProtoReflect.Descriptor instead.
 func (*PlaintextCaller) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *PlaintextCaller) GetAddress() string {
@@ -9183,7 +9255,7 @@ type Primary struct {
 
 func (x *Primary) Reset() {
 	*x = Primary{}
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9195,7 +9267,7 @@ func (x *Primary) String() string {
 func (*Primary) ProtoMessage() {}
 
 func (x *Primary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9208,7 +9280,7 @@ func (x *Primary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Primary.ProtoReflect.Descriptor instead.
 func (*Primary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Primary) GetBoundary() string {
@@ -9249,7 +9321,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9261,7 +9333,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9274,7 +9346,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ServiceHealth) GetSummary() string {
@@ -9348,7 +9420,7 @@ type Outage struct {
 
 func (x *Outage) Reset() {
 	*x = Outage{}
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9360,7 +9432,7 @@ func (x *Outage) String() string {
 func (*Outage) ProtoMessage() {}
 
 func (x *Outage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9373,7 +9445,7 @@ func (x *Outage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outage.ProtoReflect.Descriptor instead.
 func (*Outage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Outage) GetSinceUnix() int64 {
@@ -9433,7 +9505,7 @@ type CallerStatus struct {
 
 func (x *CallerStatus) Reset() {
 	*x = CallerStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9445,7 +9517,7 @@ func (x *CallerStatus) String() string {
 func (*CallerStatus) ProtoMessage() {}
 
 func (x *CallerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9458,7 +9530,7 @@ func (x *CallerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerStatus.ProtoReflect.Descriptor instead.
 func (*CallerStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *CallerStatus) GetId() string {
@@ -9522,7 +9594,7 @@ type EndpointError struct {
 
 func (x *EndpointError) Reset() {
 	*x = EndpointError{}
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9534,7 +9606,7 @@ func (x *EndpointError) String() string {
 func (*EndpointError) ProtoMessage() {}
 
 func (x *EndpointError) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9547,7 +9619,7 @@ func (x *EndpointError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointError.ProtoReflect.Descriptor instead.
 func (*EndpointError) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *EndpointError) GetEndpointId() string {
@@ -9590,7 +9662,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9602,7 +9674,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9615,7 +9687,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -9657,7 +9729,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9669,7 +9741,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9682,7 +9754,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -9775,7 +9847,7 @@ type ServicePolicy struct {
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9787,7 +9859,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9800,7 +9872,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -9900,7 +9972,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9912,7 +9984,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9925,7 +9997,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -9976,7 +10048,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9988,7 +10060,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10001,7 +10073,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -10051,7 +10123,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10063,7 +10135,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10076,7 +10148,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Ingress) GetService() string {
@@ -10117,7 +10189,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10129,7 +10201,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10142,7 +10214,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -10168,7 +10240,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10180,7 +10252,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10193,7 +10265,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -10214,7 +10286,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10226,7 +10298,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10239,7 +10311,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *SharedService) GetService() string {
@@ -10272,7 +10344,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10284,7 +10356,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10297,7 +10369,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -10316,7 +10388,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10328,7 +10400,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10341,7 +10413,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -10360,7 +10432,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10372,7 +10444,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10385,7 +10457,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -10404,7 +10476,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10416,7 +10488,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10429,7 +10501,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -10449,7 +10521,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10461,7 +10533,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10474,7 +10546,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -10501,7 +10573,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10513,7 +10585,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10526,7 +10598,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -10553,7 +10625,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10565,7 +10637,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10578,7 +10650,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -10603,7 +10675,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10615,7 +10687,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10628,7 +10700,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
 }
 
 type ListServicesReply struct {
@@ -10640,7 +10712,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10652,7 +10724,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10665,7 +10737,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -10691,7 +10763,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10703,7 +10775,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10716,7 +10788,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -10791,7 +10863,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10803,7 +10875,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10816,7 +10888,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -10900,7 +10972,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10912,7 +10984,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10925,7 +10997,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Comparison) GetAll() *ComparedTraffic {
@@ -11077,7 +11149,7 @@ type SuspectedRoute struct {
 
 func (x *SuspectedRoute) Reset() {
 	*x = SuspectedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[97]
+	mi := &file_dona_v1_control_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11089,7 +11161,7 @@ func (x *SuspectedRoute) String() string {
 func (*SuspectedRoute) ProtoMessage() {}
 
 func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[97]
+	mi := &file_dona_v1_control_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11102,7 +11174,7 @@ func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuspectedRoute.ProtoReflect.Descriptor instead.
 func (*SuspectedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{97}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SuspectedRoute) GetRoute() string {
@@ -11216,7 +11288,7 @@ type FailedRoute struct {
 
 func (x *FailedRoute) Reset() {
 	*x = FailedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[98]
+	mi := &file_dona_v1_control_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11228,7 +11300,7 @@ func (x *FailedRoute) String() string {
 func (*FailedRoute) ProtoMessage() {}
 
 func (x *FailedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[98]
+	mi := &file_dona_v1_control_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11241,7 +11313,7 @@ func (x *FailedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedRoute.ProtoReflect.Descriptor instead.
 func (*FailedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{98}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *FailedRoute) GetRoute() string {
@@ -11371,7 +11443,7 @@ type ComparedTraffic struct {
 
 func (x *ComparedTraffic) Reset() {
 	*x = ComparedTraffic{}
-	mi := &file_dona_v1_control_proto_msgTypes[99]
+	mi := &file_dona_v1_control_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11383,7 +11455,7 @@ func (x *ComparedTraffic) String() string {
 func (*ComparedTraffic) ProtoMessage() {}
 
 func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[99]
+	mi := &file_dona_v1_control_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11396,7 +11468,7 @@ func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedTraffic.ProtoReflect.Descriptor instead.
 func (*ComparedTraffic) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{99}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ComparedTraffic) GetRoute() string {
@@ -11440,7 +11512,7 @@ type ComparedPeriod struct {
 
 func (x *ComparedPeriod) Reset() {
 	*x = ComparedPeriod{}
-	mi := &file_dona_v1_control_proto_msgTypes[100]
+	mi := &file_dona_v1_control_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11452,7 +11524,7 @@ func (x *ComparedPeriod) String() string {
 func (*ComparedPeriod) ProtoMessage() {}
 
 func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[100]
+	mi := &file_dona_v1_control_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11465,7 +11537,7 @@ func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedPeriod.ProtoReflect.Descriptor instead.
 func (*ComparedPeriod) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{100}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ComparedPeriod) GetBasisPoints() uint32 {
@@ -11517,7 +11589,7 @@ type Cohort struct {
 
 func (x *Cohort) Reset() {
 	*x = Cohort{}
-	mi := &file_dona_v1_control_proto_msgTypes[101]
+	mi := &file_dona_v1_control_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11529,7 +11601,7 @@ func (x *Cohort) String() string {
 func (*Cohort) ProtoMessage() {}
 
 func (x *Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[101]
+	mi := &file_dona_v1_control_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11542,7 +11614,7 @@ func (x *Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cohort.ProtoReflect.Descriptor instead.
 func (*Cohort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{101}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Cohort) GetRequests() uint64 {
@@ -11626,7 +11698,7 @@ type SymptomCount struct {
 
 func (x *SymptomCount) Reset() {
 	*x = SymptomCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[102]
+	mi := &file_dona_v1_control_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11638,7 +11710,7 @@ func (x *SymptomCount) String() string {
 func (*SymptomCount) ProtoMessage() {}
 
 func (x *SymptomCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[102]
+	mi := &file_dona_v1_control_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11651,7 +11723,7 @@ func (x *SymptomCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymptomCount.ProtoReflect.Descriptor instead.
 func (*SymptomCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{102}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *SymptomCount) GetSymptom() string {
@@ -11767,7 +11839,7 @@ type CallSample struct {
 
 func (x *CallSample) Reset() {
 	*x = CallSample{}
-	mi := &file_dona_v1_control_proto_msgTypes[103]
+	mi := &file_dona_v1_control_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11779,7 +11851,7 @@ func (x *CallSample) String() string {
 func (*CallSample) ProtoMessage() {}
 
 func (x *CallSample) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[103]
+	mi := &file_dona_v1_control_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11792,7 +11864,7 @@ func (x *CallSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallSample.ProtoReflect.Descriptor instead.
 func (*CallSample) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{103}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *CallSample) GetBasisPoints() uint32 {
@@ -12026,7 +12098,7 @@ type ShapeChange struct {
 
 func (x *ShapeChange) Reset() {
 	*x = ShapeChange{}
-	mi := &file_dona_v1_control_proto_msgTypes[104]
+	mi := &file_dona_v1_control_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12038,7 +12110,7 @@ func (x *ShapeChange) String() string {
 func (*ShapeChange) ProtoMessage() {}
 
 func (x *ShapeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[104]
+	mi := &file_dona_v1_control_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12051,7 +12123,7 @@ func (x *ShapeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeChange.ProtoReflect.Descriptor instead.
 func (*ShapeChange) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{104}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ShapeChange) GetField() string {
@@ -12089,7 +12161,7 @@ type ShapeObservation struct {
 
 func (x *ShapeObservation) Reset() {
 	*x = ShapeObservation{}
-	mi := &file_dona_v1_control_proto_msgTypes[105]
+	mi := &file_dona_v1_control_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12101,7 +12173,7 @@ func (x *ShapeObservation) String() string {
 func (*ShapeObservation) ProtoMessage() {}
 
 func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[105]
+	mi := &file_dona_v1_control_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12114,7 +12186,7 @@ func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeObservation.ProtoReflect.Descriptor instead.
 func (*ShapeObservation) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{105}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ShapeObservation) GetId() uint32 {
@@ -12170,7 +12242,7 @@ type TestResults struct {
 
 func (x *TestResults) Reset() {
 	*x = TestResults{}
-	mi := &file_dona_v1_control_proto_msgTypes[106]
+	mi := &file_dona_v1_control_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12182,7 +12254,7 @@ func (x *TestResults) String() string {
 func (*TestResults) ProtoMessage() {}
 
 func (x *TestResults) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[106]
+	mi := &file_dona_v1_control_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12195,7 +12267,7 @@ func (x *TestResults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestResults.ProtoReflect.Descriptor instead.
 func (*TestResults) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{106}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *TestResults) GetRuns() []*TestRun {
@@ -12239,7 +12311,7 @@ type TestRun struct {
 
 func (x *TestRun) Reset() {
 	*x = TestRun{}
-	mi := &file_dona_v1_control_proto_msgTypes[107]
+	mi := &file_dona_v1_control_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12251,7 +12323,7 @@ func (x *TestRun) String() string {
 func (*TestRun) ProtoMessage() {}
 
 func (x *TestRun) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[107]
+	mi := &file_dona_v1_control_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12264,7 +12336,7 @@ func (x *TestRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestRun.ProtoReflect.Descriptor instead.
 func (*TestRun) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{107}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *TestRun) GetProblem() TestRun_Problem {
@@ -12306,7 +12378,7 @@ type TestCase struct {
 
 func (x *TestCase) Reset() {
 	*x = TestCase{}
-	mi := &file_dona_v1_control_proto_msgTypes[108]
+	mi := &file_dona_v1_control_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12318,7 +12390,7 @@ func (x *TestCase) String() string {
 func (*TestCase) ProtoMessage() {}
 
 func (x *TestCase) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[108]
+	mi := &file_dona_v1_control_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12331,7 +12403,7 @@ func (x *TestCase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestCase.ProtoReflect.Descriptor instead.
 func (*TestCase) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{108}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *TestCase) GetSuite() string {
@@ -12368,13 +12440,17 @@ type TestSummary struct {
 	Flaky           []string               `protobuf:"bytes,7,rep,name=flaky,proto3" json:"flaky,omitempty"`     // they regressed in only one of two rounds
 	Message         string                 `protobuf:"bytes,8,opt,name=message,proto3" json:"message,omitempty"` // see TestResults.message; it is in no audit entry or notification
 	MessageTest     string                 `protobuf:"bytes,9,opt,name=message_test,json=messageTest,proto3" json:"message_test,omitempty"`
+	UnmatchedCount  uint32                 `protobuf:"varint,10,opt,name=unmatched_count,json=unmatchedCount,proto3" json:"unmatched_count,omitempty"`
+	Unmatched       []string               `protobuf:"bytes,11,rep,name=unmatched,proto3" json:"unmatched,omitempty"` // they fail on the canary, and did not run on stable
+	AmbiguousCount  uint32                 `protobuf:"varint,12,opt,name=ambiguous_count,json=ambiguousCount,proto3" json:"ambiguous_count,omitempty"`
+	Ambiguous       []string               `protobuf:"bytes,13,rep,name=ambiguous,proto3" json:"ambiguous,omitempty"` // they do not pass, and share their name with a test that does
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *TestSummary) Reset() {
 	*x = TestSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[109]
+	mi := &file_dona_v1_control_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12386,7 +12462,7 @@ func (x *TestSummary) String() string {
 func (*TestSummary) ProtoMessage() {}
 
 func (x *TestSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[109]
+	mi := &file_dona_v1_control_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12399,7 +12475,7 @@ func (x *TestSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestSummary.ProtoReflect.Descriptor instead.
 func (*TestSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{109}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *TestSummary) GetPassed() uint32 {
@@ -12465,6 +12541,86 @@ func (x *TestSummary) GetMessageTest() string {
 	return ""
 }
 
+func (x *TestSummary) GetUnmatchedCount() uint32 {
+	if x != nil {
+		return x.UnmatchedCount
+	}
+	return 0
+}
+
+func (x *TestSummary) GetUnmatched() []string {
+	if x != nil {
+		return x.Unmatched
+	}
+	return nil
+}
+
+func (x *TestSummary) GetAmbiguousCount() uint32 {
+	if x != nil {
+		return x.AmbiguousCount
+	}
+	return 0
+}
+
+func (x *TestSummary) GetAmbiguous() []string {
+	if x != nil {
+		return x.Ambiguous
+	}
+	return nil
+}
+
+type TrafficSplit_Boundary struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Shares        []*VariantShare        `protobuf:"bytes,2,rep,name=shares,proto3" json:"shares,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrafficSplit_Boundary) Reset() {
+	*x = TrafficSplit_Boundary{}
+	mi := &file_dona_v1_control_proto_msgTypes[113]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrafficSplit_Boundary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrafficSplit_Boundary) ProtoMessage() {}
+
+func (x *TrafficSplit_Boundary) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[113]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrafficSplit_Boundary.ProtoReflect.Descriptor instead.
+func (*TrafficSplit_Boundary) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{19, 0}
+}
+
+func (x *TrafficSplit_Boundary) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *TrafficSplit_Boundary) GetShares() []*VariantShare {
+	if x != nil {
+		return x.Shares
+	}
+	return nil
+}
+
 type ReleaseSummary_Evidence struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Label         string                 `protobuf:"bytes,1,opt,name=label,proto3" json:"label,omitempty"` // a route, the name of a check, or a word such as "Compared"
@@ -12476,7 +12632,7 @@ type ReleaseSummary_Evidence struct {
 
 func (x *ReleaseSummary_Evidence) Reset() {
 	*x = ReleaseSummary_Evidence{}
-	mi := &file_dona_v1_control_proto_msgTypes[112]
+	mi := &file_dona_v1_control_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12488,7 +12644,7 @@ func (x *ReleaseSummary_Evidence) String() string {
 func (*ReleaseSummary_Evidence) ProtoMessage() {}
 
 func (x *ReleaseSummary_Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[112]
+	mi := &file_dona_v1_control_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12501,7 +12657,7 @@ func (x *ReleaseSummary_Evidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseSummary_Evidence.ProtoReflect.Descriptor instead.
 func (*ReleaseSummary_Evidence) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54, 0}
 }
 
 func (x *ReleaseSummary_Evidence) GetLabel() string {
@@ -12538,7 +12694,7 @@ type ReleaseSummary_Action struct {
 
 func (x *ReleaseSummary_Action) Reset() {
 	*x = ReleaseSummary_Action{}
-	mi := &file_dona_v1_control_proto_msgTypes[113]
+	mi := &file_dona_v1_control_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12550,7 +12706,7 @@ func (x *ReleaseSummary_Action) String() string {
 func (*ReleaseSummary_Action) ProtoMessage() {}
 
 func (x *ReleaseSummary_Action) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[113]
+	mi := &file_dona_v1_control_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12563,7 +12719,7 @@ func (x *ReleaseSummary_Action) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseSummary_Action.ProtoReflect.Descriptor instead.
 func (*ReleaseSummary_Action) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 1}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54, 1}
 }
 
 func (x *ReleaseSummary_Action) GetKind() ReleaseSummary_Action_Kind {
@@ -12788,15 +12944,25 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
 	"\vpath_prefix\x18\x02 \x01(\tR\n" +
 	"pathPrefix\x12\x16\n" +
-	"\x06method\x18\x03 \x01(\tR\x06method\"\x8a\x01\n" +
+	"\x06method\x18\x03 \x01(\tR\x06method\"\xa9\x01\n" +
 	"\x11SetWeightsRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12-\n" +
 	"\x06shares\x18\x02 \x03(\v2\x15.dona.v1.VariantShareR\x06shares\x12\x14\n" +
 	"\x05clear\x18\x03 \x01(\bR\x05clear\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"K\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x1d\n" +
+	"\n" +
+	"rollout_id\x18\x05 \x01(\tR\trolloutId\"K\n" +
 	"\fVariantShare\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12!\n" +
-	"\fbasis_points\x18\x02 \x01(\rR\vbasisPoints\"S\n" +
+	"\fbasis_points\x18\x02 \x01(\rR\vbasisPoints\"\xcc\x01\n" +
+	"\fTrafficSplit\x12-\n" +
+	"\x06shares\x18\x01 \x03(\v2\x15.dona.v1.VariantShareR\x06shares\x12>\n" +
+	"\n" +
+	"boundaries\x18\x02 \x03(\v2\x1e.dona.v1.TrafficSplit.BoundaryR\n" +
+	"boundaries\x1aM\n" +
+	"\bBoundary\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12-\n" +
+	"\x06shares\x18\x02 \x03(\v2\x15.dona.v1.VariantShareR\x06shares\"S\n" +
 	"\x0fResidencyPolicy\x12'\n" +
 	"\x0fallowed_regions\x18\x01 \x03(\tR\x0eallowedRegions\x12\x17\n" +
 	"\arule_id\x18\x02 \x01(\tR\x06ruleId\"\x96\x04\n" +
@@ -13542,7 +13708,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"_plaintext\",\n" +
 	"\x10GetStatusRequest\x12\x18\n" +
-	"\aservice\x18\x01 \x01(\tR\aservice\"\xe8\a\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\"\x99\b\n" +
 	"\vStatusReply\x12/\n" +
 	"\x06config\x18\x01 \x01(\v2\x17.dona.v1.ConfigSnapshotR\x06config\x120\n" +
 	"\arollout\x18\x02 \x01(\v2\x16.dona.v1.RolloutStatusR\arollout\x12+\n" +
@@ -13564,7 +13730,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0evariant_images\x18\x10 \x03(\v2'.dona.v1.StatusReply.VariantImagesEntryR\rvariantImages\x12@\n" +
 	"\x12starting_endpoints\x18\x11 \x03(\v2\x11.dona.v1.EndpointR\x11startingEndpoints\x12.\n" +
 	"\x06health\x18\x12 \x01(\v2\x16.dona.v1.ServiceHealthR\x06health\x12;\n" +
-	"\vconnections\x18\x13 \x01(\v2\x19.dona.v1.ConnectionStatusR\vconnections\x1a@\n" +
+	"\vconnections\x18\x13 \x01(\v2\x19.dona.v1.ConnectionStatusR\vconnections\x12/\n" +
+	"\atraffic\x18\x14 \x01(\v2\x15.dona.v1.TrafficSplitR\atraffic\x1a@\n" +
 	"\x12VariantImagesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x90\x04\n" +
@@ -13896,7 +14063,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eOUTCOME_PASSED\x10\x01\x12\x12\n" +
 	"\x0eOUTCOME_FAILED\x10\x02\x12\x13\n" +
-	"\x0fOUTCOME_SKIPPED\x10\x03\"\xa5\x02\n" +
+	"\x0fOUTCOME_SKIPPED\x10\x03\"\xb3\x03\n" +
 	"\vTestSummary\x12\x16\n" +
 	"\x06passed\x18\x01 \x01(\rR\x06passed\x12)\n" +
 	"\x10regression_count\x18\x02 \x01(\rR\x0fregressionCount\x12 \n" +
@@ -13907,7 +14074,12 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"flakyCount\x12\x14\n" +
 	"\x05flaky\x18\a \x03(\tR\x05flaky\x12\x18\n" +
 	"\amessage\x18\b \x01(\tR\amessage\x12!\n" +
-	"\fmessage_test\x18\t \x01(\tR\vmessageTest*\x90\x01\n" +
+	"\fmessage_test\x18\t \x01(\tR\vmessageTest\x12'\n" +
+	"\x0funmatched_count\x18\n" +
+	" \x01(\rR\x0eunmatchedCount\x12\x1c\n" +
+	"\tunmatched\x18\v \x03(\tR\tunmatched\x12'\n" +
+	"\x0fambiguous_count\x18\f \x01(\rR\x0eambiguousCount\x12\x1c\n" +
+	"\tambiguous\x18\r \x03(\tR\tambiguous*\x90\x01\n" +
 	"\bFlagType\x12\x19\n" +
 	"\x15FLAG_TYPE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eFLAG_TYPE_BOOL\x10\x01\x12\x14\n" +
@@ -13983,7 +14155,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 28)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 120)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 122)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -14032,320 +14204,326 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(*Route)(nil),                        // 44: dona.v1.Route
 	(*SetWeightsRequest)(nil),            // 45: dona.v1.SetWeightsRequest
 	(*VariantShare)(nil),                 // 46: dona.v1.VariantShare
-	(*ResidencyPolicy)(nil),              // 47: dona.v1.ResidencyPolicy
-	(*FlagRule)(nil),                     // 48: dona.v1.FlagRule
-	(*FlagValue)(nil),                    // 49: dona.v1.FlagValue
-	(*Condition)(nil),                    // 50: dona.v1.Condition
-	(*Bucketing)(nil),                    // 51: dona.v1.Bucketing
-	(*SplitShare)(nil),                   // 52: dona.v1.SplitShare
-	(*TargetingRule)(nil),                // 53: dona.v1.TargetingRule
-	(*SetFlagRequest)(nil),               // 54: dona.v1.SetFlagRequest
-	(*FlagInfo)(nil),                     // 55: dona.v1.FlagInfo
-	(*StatsBatch)(nil),                   // 56: dona.v1.StatsBatch
-	(*CallAccount)(nil),                  // 57: dona.v1.CallAccount
-	(*RouteWatch)(nil),                   // 58: dona.v1.RouteWatch
-	(*RouteTest)(nil),                    // 59: dona.v1.RouteTest
-	(*RehearsalSettings)(nil),            // 60: dona.v1.RehearsalSettings
-	(*BakeSettings)(nil),                 // 61: dona.v1.BakeSettings
-	(*RehearsalReport)(nil),              // 62: dona.v1.RehearsalReport
-	(*Page)(nil),                         // 63: dona.v1.Page
-	(*RouteOpinions)(nil),                // 64: dona.v1.RouteOpinions
-	(*RoutingProblems)(nil),              // 65: dona.v1.RoutingProblems
-	(*CertificateProblem)(nil),           // 66: dona.v1.CertificateProblem
-	(*FlagUse)(nil),                      // 67: dona.v1.FlagUse
-	(*OpenCalls)(nil),                    // 68: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 69: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 70: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 71: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 72: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 73: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 74: dona.v1.StartRolloutRequest
-	(*ExploreLogin)(nil),                 // 75: dona.v1.ExploreLogin
-	(*RolloutStep)(nil),                  // 76: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 77: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 78: dona.v1.ControlRolloutRequest
-	(*Alert)(nil),                        // 79: dona.v1.Alert
-	(*RolloutStatus)(nil),                // 80: dona.v1.RolloutStatus
-	(*ReleaseSummary)(nil),               // 81: dona.v1.ReleaseSummary
-	(*BakeStatus)(nil),                   // 82: dona.v1.BakeStatus
-	(*AfterPromotionStatus)(nil),         // 83: dona.v1.AfterPromotionStatus
-	(*AnalysisResult)(nil),               // 84: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 85: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 86: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 87: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 88: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 89: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 90: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 91: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 92: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 93: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 94: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 95: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 96: dona.v1.StatusReply
-	(*ConnectionStatus)(nil),             // 97: dona.v1.ConnectionStatus
-	(*PlaintextCaller)(nil),              // 98: dona.v1.PlaintextCaller
-	(*Primary)(nil),                      // 99: dona.v1.Primary
-	(*ServiceHealth)(nil),                // 100: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 101: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 102: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 103: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 104: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 105: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 106: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 107: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 108: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 109: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 110: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 111: dona.v1.IngressRules
-	(*SharedService)(nil),                // 112: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 113: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 114: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 115: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 116: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 117: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 118: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 119: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 120: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 121: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 122: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 123: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 124: dona.v1.Comparison
-	(*SuspectedRoute)(nil),               // 125: dona.v1.SuspectedRoute
-	(*FailedRoute)(nil),                  // 126: dona.v1.FailedRoute
-	(*ComparedTraffic)(nil),              // 127: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 128: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 129: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 130: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 131: dona.v1.CallSample
-	(*ShapeChange)(nil),                  // 132: dona.v1.ShapeChange
-	(*ShapeObservation)(nil),             // 133: dona.v1.ShapeObservation
-	(*TestResults)(nil),                  // 134: dona.v1.TestResults
-	(*TestRun)(nil),                      // 135: dona.v1.TestRun
-	(*TestCase)(nil),                     // 136: dona.v1.TestCase
-	(*TestSummary)(nil),                  // 137: dona.v1.TestSummary
-	nil,                                  // 138: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 139: dona.v1.Boundaries.ByRegionEntry
-	(*ReleaseSummary_Evidence)(nil),      // 140: dona.v1.ReleaseSummary.Evidence
-	(*ReleaseSummary_Action)(nil),        // 141: dona.v1.ReleaseSummary.Action
-	nil,                                  // 142: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 143: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 144: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 145: dona.v1.Release.ConfigEntry
-	nil,                                  // 146: dona.v1.StatusReply.VariantImagesEntry
-	nil,                                  // 147: dona.v1.ConnectionStatus.ExposedAddressesEntry
-	(*Plan)(nil),                         // 148: dona.v1.Plan
-	(*fieldmaskpb.FieldMask)(nil),        // 149: google.protobuf.FieldMask
-	(*structpb.Struct)(nil),              // 150: google.protobuf.Struct
+	(*TrafficSplit)(nil),                 // 47: dona.v1.TrafficSplit
+	(*ResidencyPolicy)(nil),              // 48: dona.v1.ResidencyPolicy
+	(*FlagRule)(nil),                     // 49: dona.v1.FlagRule
+	(*FlagValue)(nil),                    // 50: dona.v1.FlagValue
+	(*Condition)(nil),                    // 51: dona.v1.Condition
+	(*Bucketing)(nil),                    // 52: dona.v1.Bucketing
+	(*SplitShare)(nil),                   // 53: dona.v1.SplitShare
+	(*TargetingRule)(nil),                // 54: dona.v1.TargetingRule
+	(*SetFlagRequest)(nil),               // 55: dona.v1.SetFlagRequest
+	(*FlagInfo)(nil),                     // 56: dona.v1.FlagInfo
+	(*StatsBatch)(nil),                   // 57: dona.v1.StatsBatch
+	(*CallAccount)(nil),                  // 58: dona.v1.CallAccount
+	(*RouteWatch)(nil),                   // 59: dona.v1.RouteWatch
+	(*RouteTest)(nil),                    // 60: dona.v1.RouteTest
+	(*RehearsalSettings)(nil),            // 61: dona.v1.RehearsalSettings
+	(*BakeSettings)(nil),                 // 62: dona.v1.BakeSettings
+	(*RehearsalReport)(nil),              // 63: dona.v1.RehearsalReport
+	(*Page)(nil),                         // 64: dona.v1.Page
+	(*RouteOpinions)(nil),                // 65: dona.v1.RouteOpinions
+	(*RoutingProblems)(nil),              // 66: dona.v1.RoutingProblems
+	(*CertificateProblem)(nil),           // 67: dona.v1.CertificateProblem
+	(*FlagUse)(nil),                      // 68: dona.v1.FlagUse
+	(*OpenCalls)(nil),                    // 69: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 70: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 71: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 72: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 73: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 74: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 75: dona.v1.StartRolloutRequest
+	(*ExploreLogin)(nil),                 // 76: dona.v1.ExploreLogin
+	(*RolloutStep)(nil),                  // 77: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 78: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 79: dona.v1.ControlRolloutRequest
+	(*Alert)(nil),                        // 80: dona.v1.Alert
+	(*RolloutStatus)(nil),                // 81: dona.v1.RolloutStatus
+	(*ReleaseSummary)(nil),               // 82: dona.v1.ReleaseSummary
+	(*BakeStatus)(nil),                   // 83: dona.v1.BakeStatus
+	(*AfterPromotionStatus)(nil),         // 84: dona.v1.AfterPromotionStatus
+	(*AnalysisResult)(nil),               // 85: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 86: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 87: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 88: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 89: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 90: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 91: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 92: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 93: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 94: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 95: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 96: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 97: dona.v1.StatusReply
+	(*ConnectionStatus)(nil),             // 98: dona.v1.ConnectionStatus
+	(*PlaintextCaller)(nil),              // 99: dona.v1.PlaintextCaller
+	(*Primary)(nil),                      // 100: dona.v1.Primary
+	(*ServiceHealth)(nil),                // 101: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 102: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 103: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 104: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 105: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 106: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 107: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 108: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 109: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 110: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 111: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 112: dona.v1.IngressRules
+	(*SharedService)(nil),                // 113: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 114: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 115: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 116: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 117: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 118: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 119: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 120: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 121: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 122: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 123: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 124: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 125: dona.v1.Comparison
+	(*SuspectedRoute)(nil),               // 126: dona.v1.SuspectedRoute
+	(*FailedRoute)(nil),                  // 127: dona.v1.FailedRoute
+	(*ComparedTraffic)(nil),              // 128: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 129: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 130: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 131: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 132: dona.v1.CallSample
+	(*ShapeChange)(nil),                  // 133: dona.v1.ShapeChange
+	(*ShapeObservation)(nil),             // 134: dona.v1.ShapeObservation
+	(*TestResults)(nil),                  // 135: dona.v1.TestResults
+	(*TestRun)(nil),                      // 136: dona.v1.TestRun
+	(*TestCase)(nil),                     // 137: dona.v1.TestCase
+	(*TestSummary)(nil),                  // 138: dona.v1.TestSummary
+	nil,                                  // 139: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 140: dona.v1.Boundaries.ByRegionEntry
+	(*TrafficSplit_Boundary)(nil),        // 141: dona.v1.TrafficSplit.Boundary
+	(*ReleaseSummary_Evidence)(nil),      // 142: dona.v1.ReleaseSummary.Evidence
+	(*ReleaseSummary_Action)(nil),        // 143: dona.v1.ReleaseSummary.Action
+	nil,                                  // 144: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 145: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 146: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 147: dona.v1.Release.ConfigEntry
+	nil,                                  // 148: dona.v1.StatusReply.VariantImagesEntry
+	nil,                                  // 149: dona.v1.ConnectionStatus.ExposedAddressesEntry
+	(*Plan)(nil),                         // 150: dona.v1.Plan
+	(*fieldmaskpb.FieldMask)(nil),        // 151: google.protobuf.FieldMask
+	(*structpb.Struct)(nil),              // 152: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	138, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	139, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
 	30,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
 	31,  // 2: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
 	42,  // 3: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
 	43,  // 4: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	48,  // 5: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	47,  // 6: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	148, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	49,  // 5: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	48,  // 6: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	150, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	5,   // 8: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	6,   // 9: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
 	40,  // 10: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	60,  // 11: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
+	61,  // 11: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
 	39,  // 12: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
-	58,  // 13: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
+	59,  // 13: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
 	38,  // 14: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
 	37,  // 15: dona.v1.ConfigSnapshot.connection:type_name -> dona.v1.ConnectionRules
-	139, // 16: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
+	140, // 16: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
 	41,  // 17: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
 	43,  // 18: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
 	42,  // 19: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
 	7,   // 20: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
 	44,  // 21: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
 	46,  // 22: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	53,  // 23: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
-	0,   // 24: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	49,  // 25: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	50,  // 26: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
-	8,   // 27: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	51,  // 28: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
-	9,   // 29: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	50,  // 30: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	52,  // 31: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	51,  // 32: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	48,  // 33: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	55,  // 34: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	69,  // 35: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	70,  // 36: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	71,  // 37: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	72,  // 38: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	69,  // 39: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	68,  // 40: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	67,  // 41: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	65,  // 42: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
-	62,  // 43: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
-	57,  // 44: dona.v1.StatsBatch.account:type_name -> dona.v1.CallAccount
-	10,  // 45: dona.v1.CallAccount.state:type_name -> dona.v1.CallAccount.State
-	59,  // 46: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
-	61,  // 47: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
-	63,  // 48: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
-	64,  // 49: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
-	64,  // 50: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
-	66,  // 51: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	131, // 52: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
-	1,   // 53: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	11,  // 54: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	77,  // 55: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	76,  // 56: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	44,  // 57: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	75,  // 58: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
-	149, // 59: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
-	150, // 60: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	12,  // 61: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
-	13,  // 62: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	15,  // 63: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
-	14,  // 64: dona.v1.Alert.remedy:type_name -> dona.v1.Alert.Remedy
-	17,  // 65: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	84,  // 66: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	76,  // 67: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	82,  // 68: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
-	83,  // 69: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
-	81,  // 70: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
-	16,  // 71: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
-	79,  // 72: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
-	79,  // 73: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
-	137, // 74: dona.v1.RolloutStatus.tests:type_name -> dona.v1.TestSummary
-	18,  // 75: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
-	140, // 76: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
-	141, // 77: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
-	20,  // 78: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
-	2,   // 79: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	21,  // 80: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
-	142, // 81: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	143, // 82: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	144, // 83: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	145, // 84: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	22,  // 85: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	74,  // 86: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	22,  // 87: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	23,  // 88: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	47,  // 89: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	150, // 90: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	150, // 91: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	36,  // 92: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	80,  // 93: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	85,  // 94: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	91,  // 95: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	108, // 96: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	109, // 97: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	112, // 98: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	107, // 99: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	106, // 100: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	104, // 101: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	146, // 102: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	42,  // 103: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	100, // 104: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	97,  // 105: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
-	98,  // 106: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
-	42,  // 107: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
-	147, // 108: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
-	99,  // 109: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
-	101, // 110: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	102, // 111: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	103, // 112: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	105, // 113: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	24,  // 114: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	47,  // 115: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	150, // 116: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	150, // 117: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 118: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	72,  // 119: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	109, // 120: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	87,  // 121: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	89,  // 122: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	122, // 123: dona.v1.AttestationRequest.more:type_name -> dona.v1.AttestationRequest
-	123, // 124: dona.v1.AttestationReply.more:type_name -> dona.v1.AttestationReply
-	127, // 125: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	127, // 126: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	127, // 127: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	127, // 128: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	127, // 129: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	127, // 130: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	127, // 131: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	64,  // 132: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	126, // 133: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	125, // 134: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
-	31,  // 135: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
-	127, // 136: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
-	132, // 137: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
-	4,   // 138: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	129, // 139: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	129, // 140: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	128, // 141: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	129, // 142: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	129, // 143: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	130, // 144: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	4,   // 145: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	3,   // 146: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
-	133, // 147: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
-	132, // 148: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
-	25,  // 149: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
-	135, // 150: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
-	136, // 151: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
-	26,  // 152: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
-	27,  // 153: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
-	19,  // 154: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
-	29,  // 155: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	35,  // 156: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	56,  // 157: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	110, // 158: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	32,  // 159: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	54,  // 160: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	74,  // 161: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	78,  // 162: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	45,  // 163: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	86,  // 164: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	88,  // 165: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	90,  // 166: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	92,  // 167: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	93,  // 168: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	94,  // 169: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	95,  // 170: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	95,  // 171: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	120, // 172: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	113, // 173: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	115, // 174: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	117, // 175: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	118, // 176: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	119, // 177: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	122, // 178: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	34,  // 179: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	36,  // 180: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	73,  // 181: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	111, // 182: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	33,  // 183: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	28,  // 184: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	28,  // 185: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	80,  // 186: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	28,  // 187: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	87,  // 188: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	89,  // 189: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	91,  // 190: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	28,  // 191: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	28,  // 192: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	28,  // 193: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	96,  // 194: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	96,  // 195: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	121, // 196: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	114, // 197: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	116, // 198: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	28,  // 199: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	28,  // 200: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	28,  // 201: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	123, // 202: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	179, // [179:203] is the sub-list for method output_type
-	155, // [155:179] is the sub-list for method input_type
-	155, // [155:155] is the sub-list for extension type_name
-	155, // [155:155] is the sub-list for extension extendee
-	0,   // [0:155] is the sub-list for field type_name
+	46,  // 23: dona.v1.TrafficSplit.shares:type_name -> dona.v1.VariantShare
+	141, // 24: dona.v1.TrafficSplit.boundaries:type_name -> dona.v1.TrafficSplit.Boundary
+	54,  // 25: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	0,   // 26: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
+	50,  // 27: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	51,  // 28: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	8,   // 29: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
+	52,  // 30: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	9,   // 31: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
+	51,  // 32: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	53,  // 33: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	52,  // 34: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	49,  // 35: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	56,  // 36: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
+	70,  // 37: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	71,  // 38: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	72,  // 39: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	73,  // 40: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	70,  // 41: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	69,  // 42: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	68,  // 43: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	66,  // 44: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	63,  // 45: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
+	58,  // 46: dona.v1.StatsBatch.account:type_name -> dona.v1.CallAccount
+	10,  // 47: dona.v1.CallAccount.state:type_name -> dona.v1.CallAccount.State
+	60,  // 48: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
+	62,  // 49: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
+	64,  // 50: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
+	65,  // 51: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
+	65,  // 52: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
+	67,  // 53: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
+	132, // 54: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	1,   // 55: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	11,  // 56: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	78,  // 57: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	77,  // 58: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	44,  // 59: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	76,  // 60: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
+	151, // 61: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
+	152, // 62: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	12,  // 63: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	13,  // 64: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	15,  // 65: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
+	14,  // 66: dona.v1.Alert.remedy:type_name -> dona.v1.Alert.Remedy
+	17,  // 67: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	85,  // 68: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	77,  // 69: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	83,  // 70: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
+	84,  // 71: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
+	82,  // 72: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
+	16,  // 73: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
+	80,  // 74: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
+	80,  // 75: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
+	138, // 76: dona.v1.RolloutStatus.tests:type_name -> dona.v1.TestSummary
+	18,  // 77: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
+	142, // 78: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
+	143, // 79: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
+	20,  // 80: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
+	2,   // 81: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	21,  // 82: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
+	144, // 83: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	145, // 84: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	146, // 85: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	147, // 86: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	22,  // 87: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	75,  // 88: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	22,  // 89: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	23,  // 90: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	48,  // 91: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	152, // 92: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	152, // 93: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	36,  // 94: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	81,  // 95: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	86,  // 96: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	92,  // 97: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	109, // 98: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	110, // 99: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	113, // 100: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	108, // 101: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	107, // 102: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	105, // 103: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	148, // 104: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	42,  // 105: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	101, // 106: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	98,  // 107: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
+	47,  // 108: dona.v1.StatusReply.traffic:type_name -> dona.v1.TrafficSplit
+	99,  // 109: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
+	42,  // 110: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
+	149, // 111: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
+	100, // 112: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
+	102, // 113: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	103, // 114: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	104, // 115: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	106, // 116: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	24,  // 117: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	48,  // 118: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	152, // 119: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	152, // 120: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 121: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	73,  // 122: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	110, // 123: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	88,  // 124: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	90,  // 125: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	123, // 126: dona.v1.AttestationRequest.more:type_name -> dona.v1.AttestationRequest
+	124, // 127: dona.v1.AttestationReply.more:type_name -> dona.v1.AttestationReply
+	128, // 128: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	128, // 129: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	128, // 130: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	128, // 131: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	128, // 132: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	128, // 133: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	128, // 134: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	65,  // 135: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	127, // 136: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	126, // 137: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	31,  // 138: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
+	128, // 139: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
+	133, // 140: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
+	4,   // 141: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	130, // 142: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	130, // 143: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	129, // 144: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	130, // 145: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	130, // 146: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	131, // 147: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	4,   // 148: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	3,   // 149: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
+	134, // 150: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
+	133, // 151: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
+	25,  // 152: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
+	136, // 153: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
+	137, // 154: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
+	26,  // 155: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
+	27,  // 156: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
+	46,  // 157: dona.v1.TrafficSplit.Boundary.shares:type_name -> dona.v1.VariantShare
+	19,  // 158: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
+	29,  // 159: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	35,  // 160: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	57,  // 161: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	111, // 162: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	32,  // 163: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	55,  // 164: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	75,  // 165: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	79,  // 166: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	45,  // 167: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	87,  // 168: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	89,  // 169: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	91,  // 170: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	93,  // 171: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	94,  // 172: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	95,  // 173: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	96,  // 174: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	96,  // 175: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	121, // 176: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	114, // 177: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	116, // 178: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	118, // 179: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	119, // 180: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	120, // 181: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	123, // 182: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	34,  // 183: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	36,  // 184: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	74,  // 185: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	112, // 186: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	33,  // 187: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	28,  // 188: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	28,  // 189: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	81,  // 190: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	28,  // 191: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	88,  // 192: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	90,  // 193: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	92,  // 194: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	28,  // 195: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	28,  // 196: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	28,  // 197: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	97,  // 198: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	97,  // 199: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	122, // 200: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	115, // 201: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	117, // 202: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	28,  // 203: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	28,  // 204: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	28,  // 205: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	124, // 206: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	183, // [183:207] is the sub-list for method output_type
+	159, // [159:183] is the sub-list for method input_type
+	159, // [159:159] is the sub-list for extension type_name
+	159, // [159:159] is the sub-list for extension extendee
+	0,   // [0:159] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -14355,24 +14533,24 @@ func file_dona_v1_control_proto_init() {
 	}
 	file_dona_v1_plan_proto_init()
 	file_dona_v1_control_proto_msgTypes[1].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[22].OneofWrappers = []any{
+	file_dona_v1_control_proto_msgTypes[23].OneofWrappers = []any{
 		(*Condition_Attribute)(nil),
 		(*Condition_Segment)(nil),
 		(*Condition_Flag)(nil),
 		(*Condition_BasisPoints)(nil),
 	}
-	file_dona_v1_control_proto_msgTypes[28].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[46].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[62].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[66].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[78].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[29].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[47].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[63].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[67].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[79].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
 			NumEnums:      28,
-			NumMessages:   120,
+			NumMessages:   122,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -231,6 +231,7 @@ type ServiceSummary struct {
 	Stats             []*VariantStats        `protobuf:"bytes,7,rep,name=stats,proto3" json:"stats,omitempty"`                                                  // of the 10 busiest variants
 	Error             string                 `protobuf:"bytes,8,opt,name=error,proto3" json:"error,omitempty"`                                                  // the service's records are corrupt; other fields may be missing
 	RecentQuarantines []*RecentQuarantine    `protobuf:"bytes,9,rep,name=recent_quarantines,json=recentQuarantines,proto3" json:"recent_quarantines,omitempty"` // up to 3 that began in the last 24 hours, newest first
+	Traffic           *TrafficSplit          `protobuf:"bytes,10,opt,name=traffic,proto3" json:"traffic,omitempty"`
 	Status            *BriefStatus           `protobuf:"bytes,20,opt,name=status,proto3" json:"status,omitempty"`
 	Ingresses         []*Ingress             `protobuf:"bytes,21,rep,name=ingresses,proto3" json:"ingresses,omitempty"`
 	unknownFields     protoimpl.UnknownFields
@@ -326,6 +327,13 @@ func (x *ServiceSummary) GetError() string {
 func (x *ServiceSummary) GetRecentQuarantines() []*RecentQuarantine {
 	if x != nil {
 		return x.RecentQuarantines
+	}
+	return nil
+}
+
+func (x *ServiceSummary) GetTraffic() *TrafficSplit {
+	if x != nil {
+		return x.Traffic
 	}
 	return nil
 }
@@ -654,6 +662,7 @@ type RolloutDetail struct {
 	Comparison      *Comparison     `protobuf:"bytes,10,opt,name=comparison,proto3" json:"comparison,omitempty"`                                  // GetRollout only; absent unless the rollout has the compare gate
 	// GetRollout only; absent unless the old version was kept after the promotion.
 	TrafficAfterPromotion *TrafficAfterPromotion `protobuf:"bytes,11,opt,name=traffic_after_promotion,json=trafficAfterPromotion,proto3" json:"traffic_after_promotion,omitempty"`
+	Traffic               *TrafficSplit          `protobuf:"bytes,12,opt,name=traffic,proto3" json:"traffic,omitempty"` // GetRollout only: the service's split now; absent unless current
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache
 }
@@ -765,6 +774,337 @@ func (x *RolloutDetail) GetTrafficAfterPromotion() *TrafficAfterPromotion {
 	return nil
 }
 
+func (x *RolloutDetail) GetTraffic() *TrafficSplit {
+	if x != nil {
+		return x.Traffic
+	}
+	return nil
+}
+
+type GetReleaseActionsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Variant       string                 `protobuf:"bytes,2,opt,name=variant,proto3" json:"variant,omitempty"` // if set, only the actions that return to this variant or lift its quarantine
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetReleaseActionsRequest) Reset() {
+	*x = GetReleaseActionsRequest{}
+	mi := &file_dona_v1_insights_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetReleaseActionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetReleaseActionsRequest) ProtoMessage() {}
+
+func (x *GetReleaseActionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_insights_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetReleaseActionsRequest.ProtoReflect.Descriptor instead.
+func (*GetReleaseActionsRequest) Descriptor() ([]byte, []int) {
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *GetReleaseActionsRequest) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *GetReleaseActionsRequest) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+type ReleaseActions struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	RolloutId string                 `protobuf:"bytes,1,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"` // the service's newest; empty if it has had none
+	ReadOnly  bool                   `protobuf:"varint,2,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`   // the caller's role allows no action
+	// The recommended ones first. Of several with the same result, only the first is listed.
+	Actions       []*ReleaseAction `protobuf:"bytes,3,rep,name=actions,proto3" json:"actions,omitempty"`
+	Previewable   bool             `protobuf:"varint,4,opt,name=previewable,proto3" json:"previewable,omitempty"` // CreatePreview would succeed
+	Start         *RolloutChoices  `protobuf:"bytes,5,opt,name=start,proto3" json:"start,omitempty"`              // absent if read_only or variant is set
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReleaseActions) Reset() {
+	*x = ReleaseActions{}
+	mi := &file_dona_v1_insights_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReleaseActions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReleaseActions) ProtoMessage() {}
+
+func (x *ReleaseActions) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_insights_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReleaseActions.ProtoReflect.Descriptor instead.
+func (*ReleaseActions) Descriptor() ([]byte, []int) {
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ReleaseActions) GetRolloutId() string {
+	if x != nil {
+		return x.RolloutId
+	}
+	return ""
+}
+
+func (x *ReleaseActions) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
+}
+
+func (x *ReleaseActions) GetActions() []*ReleaseAction {
+	if x != nil {
+		return x.Actions
+	}
+	return nil
+}
+
+func (x *ReleaseActions) GetPreviewable() bool {
+	if x != nil {
+		return x.Previewable
+	}
+	return false
+}
+
+func (x *ReleaseActions) GetStart() *RolloutChoices {
+	if x != nil {
+		return x.Start
+	}
+	return nil
+}
+
+type ReleaseAction struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// To take the action, send this request, with a reason if you have one.
+	//
+	// Types that are valid to be assigned to Request:
+	//
+	//	*ReleaseAction_Control
+	//	*ReleaseAction_Weights
+	Request       isReleaseAction_Request `protobuf_oneof:"request"`
+	Label         string                  `protobuf:"bytes,3,opt,name=label,proto3" json:"label,omitempty"`        // such as "Go back to v1"
+	Effect        string                  `protobuf:"bytes,4,opt,name=effect,proto3" json:"effect,omitempty"`      // human-readable sentences
+	Finding       string                  `protobuf:"bytes,5,opt,name=finding,proto3" json:"finding,omitempty"`    // the summary's headline, if the summary recommends this action
+	Deferred      bool                    `protobuf:"varint,6,opt,name=deferred,proto3" json:"deferred,omitempty"` // it would wait until the earlier variant can serve
+	Traffic       *TrafficSplit           `protobuf:"bytes,7,opt,name=traffic,proto3" json:"traffic,omitempty"`    // right after the action
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReleaseAction) Reset() {
+	*x = ReleaseAction{}
+	mi := &file_dona_v1_insights_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReleaseAction) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReleaseAction) ProtoMessage() {}
+
+func (x *ReleaseAction) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_insights_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReleaseAction.ProtoReflect.Descriptor instead.
+func (*ReleaseAction) Descriptor() ([]byte, []int) {
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ReleaseAction) GetRequest() isReleaseAction_Request {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+func (x *ReleaseAction) GetControl() *ControlRolloutRequest {
+	if x != nil {
+		if x, ok := x.Request.(*ReleaseAction_Control); ok {
+			return x.Control
+		}
+	}
+	return nil
+}
+
+func (x *ReleaseAction) GetWeights() *SetWeightsRequest {
+	if x != nil {
+		if x, ok := x.Request.(*ReleaseAction_Weights); ok {
+			return x.Weights
+		}
+	}
+	return nil
+}
+
+func (x *ReleaseAction) GetLabel() string {
+	if x != nil {
+		return x.Label
+	}
+	return ""
+}
+
+func (x *ReleaseAction) GetEffect() string {
+	if x != nil {
+		return x.Effect
+	}
+	return ""
+}
+
+func (x *ReleaseAction) GetFinding() string {
+	if x != nil {
+		return x.Finding
+	}
+	return ""
+}
+
+func (x *ReleaseAction) GetDeferred() bool {
+	if x != nil {
+		return x.Deferred
+	}
+	return false
+}
+
+func (x *ReleaseAction) GetTraffic() *TrafficSplit {
+	if x != nil {
+		return x.Traffic
+	}
+	return nil
+}
+
+type isReleaseAction_Request interface {
+	isReleaseAction_Request()
+}
+
+type ReleaseAction_Control struct {
+	Control *ControlRolloutRequest `protobuf:"bytes,1,opt,name=control,proto3,oneof"`
+}
+
+type ReleaseAction_Weights struct {
+	Weights *SetWeightsRequest `protobuf:"bytes,2,opt,name=weights,proto3,oneof"` // cancels a deferred rollback or abort
+}
+
+func (*ReleaseAction_Control) isReleaseAction_Request() {}
+
+func (*ReleaseAction_Weights) isReleaseAction_Request() {}
+
+// The rollouts that can start now.
+type RolloutChoices struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The variants that a rollout can start from. There are several only if they serve without weights.
+	StableVariants []string `protobuf:"bytes,1,rep,name=stable_variants,json=stableVariants,proto3" json:"stable_variants,omitempty"`
+	// The running variants that can be rolled out, newest first. Standbys are not among them.
+	Candidates    []string `protobuf:"bytes,2,rep,name=candidates,proto3" json:"candidates,omitempty"`
+	Newest        string   `protobuf:"bytes,3,opt,name=newest,proto3" json:"newest,omitempty"`     // the candidate that is known to be newer than the other running variants, if there is one
+	Obstacle      string   `protobuf:"bytes,4,opt,name=obstacle,proto3" json:"obstacle,omitempty"` // why there is no candidate
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RolloutChoices) Reset() {
+	*x = RolloutChoices{}
+	mi := &file_dona_v1_insights_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RolloutChoices) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RolloutChoices) ProtoMessage() {}
+
+func (x *RolloutChoices) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_insights_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RolloutChoices.ProtoReflect.Descriptor instead.
+func (*RolloutChoices) Descriptor() ([]byte, []int) {
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *RolloutChoices) GetStableVariants() []string {
+	if x != nil {
+		return x.StableVariants
+	}
+	return nil
+}
+
+func (x *RolloutChoices) GetCandidates() []string {
+	if x != nil {
+		return x.Candidates
+	}
+	return nil
+}
+
+func (x *RolloutChoices) GetNewest() string {
+	if x != nil {
+		return x.Newest
+	}
+	return ""
+}
+
+func (x *RolloutChoices) GetObstacle() string {
+	if x != nil {
+		return x.Obstacle
+	}
+	return ""
+}
+
 // The traffic from a promotion until the old version stops, another version is promoted, or 30 s
 // after a rollback. The promoted variant is the canary.
 type TrafficAfterPromotion struct {
@@ -787,7 +1127,7 @@ type TrafficAfterPromotion struct {
 
 func (x *TrafficAfterPromotion) Reset() {
 	*x = TrafficAfterPromotion{}
-	mi := &file_dona_v1_insights_proto_msgTypes[9]
+	mi := &file_dona_v1_insights_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -799,7 +1139,7 @@ func (x *TrafficAfterPromotion) String() string {
 func (*TrafficAfterPromotion) ProtoMessage() {}
 
 func (x *TrafficAfterPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[9]
+	mi := &file_dona_v1_insights_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -812,7 +1152,7 @@ func (x *TrafficAfterPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficAfterPromotion.ProtoReflect.Descriptor instead.
 func (*TrafficAfterPromotion) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{9}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TrafficAfterPromotion) GetPromotedUnixMs() int64 {
@@ -882,7 +1222,7 @@ type RolloutPoint struct {
 
 func (x *RolloutPoint) Reset() {
 	*x = RolloutPoint{}
-	mi := &file_dona_v1_insights_proto_msgTypes[10]
+	mi := &file_dona_v1_insights_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -894,7 +1234,7 @@ func (x *RolloutPoint) String() string {
 func (*RolloutPoint) ProtoMessage() {}
 
 func (x *RolloutPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[10]
+	mi := &file_dona_v1_insights_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -907,7 +1247,7 @@ func (x *RolloutPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutPoint.ProtoReflect.Descriptor instead.
 func (*RolloutPoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{10}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RolloutPoint) GetUnixMs() int64 {
@@ -948,7 +1288,7 @@ type ListAuditEntriesRequest struct {
 
 func (x *ListAuditEntriesRequest) Reset() {
 	*x = ListAuditEntriesRequest{}
-	mi := &file_dona_v1_insights_proto_msgTypes[11]
+	mi := &file_dona_v1_insights_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -960,7 +1300,7 @@ func (x *ListAuditEntriesRequest) String() string {
 func (*ListAuditEntriesRequest) ProtoMessage() {}
 
 func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[11]
+	mi := &file_dona_v1_insights_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -973,7 +1313,7 @@ func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{11}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListAuditEntriesRequest) GetService() string {
@@ -1050,7 +1390,7 @@ type ListAuditEntriesReply struct {
 
 func (x *ListAuditEntriesReply) Reset() {
 	*x = ListAuditEntriesReply{}
-	mi := &file_dona_v1_insights_proto_msgTypes[12]
+	mi := &file_dona_v1_insights_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1062,7 +1402,7 @@ func (x *ListAuditEntriesReply) String() string {
 func (*ListAuditEntriesReply) ProtoMessage() {}
 
 func (x *ListAuditEntriesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[12]
+	mi := &file_dona_v1_insights_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1075,7 +1415,7 @@ func (x *ListAuditEntriesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesReply.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{12}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListAuditEntriesReply) GetEntries() []*AuditEntry {
@@ -1115,7 +1455,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_dona_v1_insights_proto_msgTypes[13]
+	mi := &file_dona_v1_insights_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1127,7 +1467,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[13]
+	mi := &file_dona_v1_insights_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1140,7 +1480,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{13}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *AuditEntry) GetSeq() uint64 {
@@ -1213,7 +1553,7 @@ type AuditText struct {
 
 func (x *AuditText) Reset() {
 	*x = AuditText{}
-	mi := &file_dona_v1_insights_proto_msgTypes[14]
+	mi := &file_dona_v1_insights_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1225,7 +1565,7 @@ func (x *AuditText) String() string {
 func (*AuditText) ProtoMessage() {}
 
 func (x *AuditText) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[14]
+	mi := &file_dona_v1_insights_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1238,7 +1578,7 @@ func (x *AuditText) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditText.ProtoReflect.Descriptor instead.
 func (*AuditText) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{14}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *AuditText) GetTitle() string {
@@ -1286,7 +1626,7 @@ type AuditFact struct {
 
 func (x *AuditFact) Reset() {
 	*x = AuditFact{}
-	mi := &file_dona_v1_insights_proto_msgTypes[15]
+	mi := &file_dona_v1_insights_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1298,7 +1638,7 @@ func (x *AuditFact) String() string {
 func (*AuditFact) ProtoMessage() {}
 
 func (x *AuditFact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[15]
+	mi := &file_dona_v1_insights_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1311,7 +1651,7 @@ func (x *AuditFact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFact.ProtoReflect.Descriptor instead.
 func (*AuditFact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{15}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *AuditFact) GetName() string {
@@ -1337,7 +1677,7 @@ type AuditRow struct {
 
 func (x *AuditRow) Reset() {
 	*x = AuditRow{}
-	mi := &file_dona_v1_insights_proto_msgTypes[16]
+	mi := &file_dona_v1_insights_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1349,7 +1689,7 @@ func (x *AuditRow) String() string {
 func (*AuditRow) ProtoMessage() {}
 
 func (x *AuditRow) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[16]
+	mi := &file_dona_v1_insights_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1362,7 +1702,7 @@ func (x *AuditRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRow.ProtoReflect.Descriptor instead.
 func (*AuditRow) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{16}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *AuditRow) GetCells() []string {
@@ -1383,7 +1723,7 @@ type EvidenceRef struct {
 
 func (x *EvidenceRef) Reset() {
 	*x = EvidenceRef{}
-	mi := &file_dona_v1_insights_proto_msgTypes[17]
+	mi := &file_dona_v1_insights_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1395,7 +1735,7 @@ func (x *EvidenceRef) String() string {
 func (*EvidenceRef) ProtoMessage() {}
 
 func (x *EvidenceRef) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[17]
+	mi := &file_dona_v1_insights_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1408,7 +1748,7 @@ func (x *EvidenceRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvidenceRef.ProtoReflect.Descriptor instead.
 func (*EvidenceRef) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{17}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *EvidenceRef) GetKind() string {
@@ -1442,7 +1782,7 @@ type GetEvidenceRequest struct {
 
 func (x *GetEvidenceRequest) Reset() {
 	*x = GetEvidenceRequest{}
-	mi := &file_dona_v1_insights_proto_msgTypes[18]
+	mi := &file_dona_v1_insights_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1454,7 +1794,7 @@ func (x *GetEvidenceRequest) String() string {
 func (*GetEvidenceRequest) ProtoMessage() {}
 
 func (x *GetEvidenceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[18]
+	mi := &file_dona_v1_insights_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1467,7 +1807,7 @@ func (x *GetEvidenceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEvidenceRequest.ProtoReflect.Descriptor instead.
 func (*GetEvidenceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{18}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *GetEvidenceRequest) GetService() string {
@@ -1493,7 +1833,7 @@ type GetEvidenceReply struct {
 
 func (x *GetEvidenceReply) Reset() {
 	*x = GetEvidenceReply{}
-	mi := &file_dona_v1_insights_proto_msgTypes[19]
+	mi := &file_dona_v1_insights_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1505,7 +1845,7 @@ func (x *GetEvidenceReply) String() string {
 func (*GetEvidenceReply) ProtoMessage() {}
 
 func (x *GetEvidenceReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[19]
+	mi := &file_dona_v1_insights_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1518,7 +1858,7 @@ func (x *GetEvidenceReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEvidenceReply.ProtoReflect.Descriptor instead.
 func (*GetEvidenceReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{19}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *GetEvidenceReply) GetData() []byte {
@@ -1543,7 +1883,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_dona_v1_insights_proto_msgTypes[20]
+	mi := &file_dona_v1_insights_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1555,7 +1895,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[20]
+	mi := &file_dona_v1_insights_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1568,7 +1908,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{20}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ExplainRequest) GetService() string {
@@ -1638,7 +1978,7 @@ type ExplainReply struct {
 
 func (x *ExplainReply) Reset() {
 	*x = ExplainReply{}
-	mi := &file_dona_v1_insights_proto_msgTypes[21]
+	mi := &file_dona_v1_insights_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1650,7 +1990,7 @@ func (x *ExplainReply) String() string {
 func (*ExplainReply) ProtoMessage() {}
 
 func (x *ExplainReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[21]
+	mi := &file_dona_v1_insights_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1663,7 +2003,7 @@ func (x *ExplainReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainReply.ProtoReflect.Descriptor instead.
 func (*ExplainReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{21}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ExplainReply) GetVersion() uint64 {
@@ -1747,7 +2087,7 @@ type ExplainStage struct {
 
 func (x *ExplainStage) Reset() {
 	*x = ExplainStage{}
-	mi := &file_dona_v1_insights_proto_msgTypes[22]
+	mi := &file_dona_v1_insights_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1759,7 +2099,7 @@ func (x *ExplainStage) String() string {
 func (*ExplainStage) ProtoMessage() {}
 
 func (x *ExplainStage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[22]
+	mi := &file_dona_v1_insights_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1772,7 +2112,7 @@ func (x *ExplainStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainStage.ProtoReflect.Descriptor instead.
 func (*ExplainStage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{22}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ExplainStage) GetName() string {
@@ -1809,7 +2149,7 @@ type ExplainedFlag struct {
 
 func (x *ExplainedFlag) Reset() {
 	*x = ExplainedFlag{}
-	mi := &file_dona_v1_insights_proto_msgTypes[23]
+	mi := &file_dona_v1_insights_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1821,7 +2161,7 @@ func (x *ExplainedFlag) String() string {
 func (*ExplainedFlag) ProtoMessage() {}
 
 func (x *ExplainedFlag) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[23]
+	mi := &file_dona_v1_insights_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1834,7 +2174,7 @@ func (x *ExplainedFlag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedFlag.ProtoReflect.Descriptor instead.
 func (*ExplainedFlag) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{23}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ExplainedFlag) GetFlag() string {
@@ -1888,7 +2228,7 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"\bservices\x18\x01 \x03(\v2\x17.dona.v1.ServiceSummaryR\bservices\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
 	"\x05total\x18\x03 \x01(\rR\x05total\x12(\n" +
-	"\x04view\x18\x04 \x01(\x0e2\x14.dona.v1.SummaryViewR\x04view\"\xda\x03\n" +
+	"\x04view\x18\x04 \x01(\x0e2\x14.dona.v1.SummaryViewR\x04view\"\x8b\x04\n" +
 	"\x0eServiceSummary\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
 	"\tendpoints\x18\x02 \x01(\rR\tendpoints\x12+\n" +
@@ -1898,7 +2238,9 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"\arollout\x18\x06 \x01(\v2\x16.dona.v1.RolloutStatusR\arollout\x12+\n" +
 	"\x05stats\x18\a \x03(\v2\x15.dona.v1.VariantStatsR\x05stats\x12\x14\n" +
 	"\x05error\x18\b \x01(\tR\x05error\x12H\n" +
-	"\x12recent_quarantines\x18\t \x03(\v2\x19.dona.v1.RecentQuarantineR\x11recentQuarantines\x12,\n" +
+	"\x12recent_quarantines\x18\t \x03(\v2\x19.dona.v1.RecentQuarantineR\x11recentQuarantines\x12/\n" +
+	"\atraffic\x18\n" +
+	" \x01(\v2\x15.dona.v1.TrafficSplitR\atraffic\x12,\n" +
 	"\x06status\x18\x14 \x01(\v2\x14.dona.v1.BriefStatusR\x06status\x12.\n" +
 	"\tingresses\x18\x15 \x03(\v2\x10.dona.v1.IngressR\tingresses\"\xbd\x01\n" +
 	"\vBriefStatus\x12\x18\n" +
@@ -1920,7 +2262,7 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"\brollouts\x18\x01 \x03(\v2\x16.dona.v1.RolloutDetailR\brollouts\"=\n" +
 	"\x11GetRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\tR\x02id\"\xa1\x04\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"\xd2\x04\n" +
 	"\rRolloutDetail\x12.\n" +
 	"\x06status\x18\x01 \x01(\v2\x16.dona.v1.RolloutStatusR\x06status\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x12&\n" +
@@ -1935,7 +2277,34 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"comparison\x18\n" +
 	" \x01(\v2\x13.dona.v1.ComparisonR\n" +
 	"comparison\x12V\n" +
-	"\x17traffic_after_promotion\x18\v \x01(\v2\x1e.dona.v1.TrafficAfterPromotionR\x15trafficAfterPromotion\"\xe2\x02\n" +
+	"\x17traffic_after_promotion\x18\v \x01(\v2\x1e.dona.v1.TrafficAfterPromotionR\x15trafficAfterPromotion\x12/\n" +
+	"\atraffic\x18\f \x01(\v2\x15.dona.v1.TrafficSplitR\atraffic\"N\n" +
+	"\x18GetReleaseActionsRequest\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
+	"\avariant\x18\x02 \x01(\tR\avariant\"\xcf\x01\n" +
+	"\x0eReleaseActions\x12\x1d\n" +
+	"\n" +
+	"rollout_id\x18\x01 \x01(\tR\trolloutId\x12\x1b\n" +
+	"\tread_only\x18\x02 \x01(\bR\breadOnly\x120\n" +
+	"\aactions\x18\x03 \x03(\v2\x16.dona.v1.ReleaseActionR\aactions\x12 \n" +
+	"\vpreviewable\x18\x04 \x01(\bR\vpreviewable\x12-\n" +
+	"\x05start\x18\x05 \x01(\v2\x17.dona.v1.RolloutChoicesR\x05start\"\xa3\x02\n" +
+	"\rReleaseAction\x12:\n" +
+	"\acontrol\x18\x01 \x01(\v2\x1e.dona.v1.ControlRolloutRequestH\x00R\acontrol\x126\n" +
+	"\aweights\x18\x02 \x01(\v2\x1a.dona.v1.SetWeightsRequestH\x00R\aweights\x12\x14\n" +
+	"\x05label\x18\x03 \x01(\tR\x05label\x12\x16\n" +
+	"\x06effect\x18\x04 \x01(\tR\x06effect\x12\x18\n" +
+	"\afinding\x18\x05 \x01(\tR\afinding\x12\x1a\n" +
+	"\bdeferred\x18\x06 \x01(\bR\bdeferred\x12/\n" +
+	"\atraffic\x18\a \x01(\v2\x15.dona.v1.TrafficSplitR\atrafficB\t\n" +
+	"\arequest\"\x8d\x01\n" +
+	"\x0eRolloutChoices\x12'\n" +
+	"\x0fstable_variants\x18\x01 \x03(\tR\x0estableVariants\x12\x1e\n" +
+	"\n" +
+	"candidates\x18\x02 \x03(\tR\n" +
+	"candidates\x12\x16\n" +
+	"\x06newest\x18\x03 \x01(\tR\x06newest\x12\x1a\n" +
+	"\bobstacle\x18\x04 \x01(\tR\bobstacle\"\xe2\x02\n" +
 	"\x15TrafficAfterPromotion\x12(\n" +
 	"\x10promoted_unix_ms\x18\x01 \x01(\x03R\x0epromotedUnixMs\x12\"\n" +
 	"\runtil_unix_ms\x18\x02 \x01(\x03R\vuntilUnixMs\x12\x1c\n" +
@@ -2037,12 +2406,13 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"\x18SUMMARY_VIEW_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16SUMMARY_VIEW_ATTENTION\x10\x01\x12\x17\n" +
 	"\x13SUMMARY_VIEW_STATUS\x10\x02\x12\x1a\n" +
-	"\x16SUMMARY_VIEW_INGRESSES\x10\x032\xd0\x03\n" +
+	"\x16SUMMARY_VIEW_INGRESSES\x10\x032\xa1\x04\n" +
 	"\bInsights\x12`\n" +
 	"\x14ListServiceSummaries\x12$.dona.v1.ListServiceSummariesRequest\x1a\".dona.v1.ListServiceSummariesReply\x12H\n" +
 	"\fListRollouts\x12\x1c.dona.v1.ListRolloutsRequest\x1a\x1a.dona.v1.ListRolloutsReply\x12@\n" +
 	"\n" +
-	"GetRollout\x12\x1a.dona.v1.GetRolloutRequest\x1a\x16.dona.v1.RolloutDetail\x12T\n" +
+	"GetRollout\x12\x1a.dona.v1.GetRolloutRequest\x1a\x16.dona.v1.RolloutDetail\x12O\n" +
+	"\x11GetReleaseActions\x12!.dona.v1.GetReleaseActionsRequest\x1a\x17.dona.v1.ReleaseActions\x12T\n" +
 	"\x10ListAuditEntries\x12 .dona.v1.ListAuditEntriesRequest\x1a\x1e.dona.v1.ListAuditEntriesReply\x12E\n" +
 	"\vGetEvidence\x12\x1b.dona.v1.GetEvidenceRequest\x1a\x19.dona.v1.GetEvidenceReply\x129\n" +
 	"\aExplain\x12\x17.dona.v1.ExplainRequest\x1a\x15.dona.v1.ExplainReplyB\x90\x01\n" +
@@ -2061,7 +2431,7 @@ func file_dona_v1_insights_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_insights_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_dona_v1_insights_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_dona_v1_insights_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_dona_v1_insights_proto_goTypes = []any{
 	(SummaryView)(0),                    // 0: dona.v1.SummaryView
 	(*ListServiceSummariesRequest)(nil), // 1: dona.v1.ListServiceSummariesRequest
@@ -2073,83 +2443,99 @@ var file_dona_v1_insights_proto_goTypes = []any{
 	(*ListRolloutsReply)(nil),           // 7: dona.v1.ListRolloutsReply
 	(*GetRolloutRequest)(nil),           // 8: dona.v1.GetRolloutRequest
 	(*RolloutDetail)(nil),               // 9: dona.v1.RolloutDetail
-	(*TrafficAfterPromotion)(nil),       // 10: dona.v1.TrafficAfterPromotion
-	(*RolloutPoint)(nil),                // 11: dona.v1.RolloutPoint
-	(*ListAuditEntriesRequest)(nil),     // 12: dona.v1.ListAuditEntriesRequest
-	(*ListAuditEntriesReply)(nil),       // 13: dona.v1.ListAuditEntriesReply
-	(*AuditEntry)(nil),                  // 14: dona.v1.AuditEntry
-	(*AuditText)(nil),                   // 15: dona.v1.AuditText
-	(*AuditFact)(nil),                   // 16: dona.v1.AuditFact
-	(*AuditRow)(nil),                    // 17: dona.v1.AuditRow
-	(*EvidenceRef)(nil),                 // 18: dona.v1.EvidenceRef
-	(*GetEvidenceRequest)(nil),          // 19: dona.v1.GetEvidenceRequest
-	(*GetEvidenceReply)(nil),            // 20: dona.v1.GetEvidenceReply
-	(*ExplainRequest)(nil),              // 21: dona.v1.ExplainRequest
-	(*ExplainReply)(nil),                // 22: dona.v1.ExplainReply
-	(*ExplainStage)(nil),                // 23: dona.v1.ExplainStage
-	(*ExplainedFlag)(nil),               // 24: dona.v1.ExplainedFlag
-	nil,                                 // 25: dona.v1.AuditEntry.DetailEntry
-	(*VariantWeight)(nil),               // 26: dona.v1.VariantWeight
-	(*RolloutStatus)(nil),               // 27: dona.v1.RolloutStatus
-	(*VariantStats)(nil),                // 28: dona.v1.VariantStats
-	(*Ingress)(nil),                     // 29: dona.v1.Ingress
-	(*StartRolloutRequest)(nil),         // 30: dona.v1.StartRolloutRequest
-	(*Comparison)(nil),                  // 31: dona.v1.Comparison
-	(*ComparedTraffic)(nil),             // 32: dona.v1.ComparedTraffic
-	(*structpb.Struct)(nil),             // 33: google.protobuf.Struct
-	(*Endpoint)(nil),                    // 34: dona.v1.Endpoint
-	(Reason)(0),                         // 35: dona.v1.Reason
+	(*GetReleaseActionsRequest)(nil),    // 10: dona.v1.GetReleaseActionsRequest
+	(*ReleaseActions)(nil),              // 11: dona.v1.ReleaseActions
+	(*ReleaseAction)(nil),               // 12: dona.v1.ReleaseAction
+	(*RolloutChoices)(nil),              // 13: dona.v1.RolloutChoices
+	(*TrafficAfterPromotion)(nil),       // 14: dona.v1.TrafficAfterPromotion
+	(*RolloutPoint)(nil),                // 15: dona.v1.RolloutPoint
+	(*ListAuditEntriesRequest)(nil),     // 16: dona.v1.ListAuditEntriesRequest
+	(*ListAuditEntriesReply)(nil),       // 17: dona.v1.ListAuditEntriesReply
+	(*AuditEntry)(nil),                  // 18: dona.v1.AuditEntry
+	(*AuditText)(nil),                   // 19: dona.v1.AuditText
+	(*AuditFact)(nil),                   // 20: dona.v1.AuditFact
+	(*AuditRow)(nil),                    // 21: dona.v1.AuditRow
+	(*EvidenceRef)(nil),                 // 22: dona.v1.EvidenceRef
+	(*GetEvidenceRequest)(nil),          // 23: dona.v1.GetEvidenceRequest
+	(*GetEvidenceReply)(nil),            // 24: dona.v1.GetEvidenceReply
+	(*ExplainRequest)(nil),              // 25: dona.v1.ExplainRequest
+	(*ExplainReply)(nil),                // 26: dona.v1.ExplainReply
+	(*ExplainStage)(nil),                // 27: dona.v1.ExplainStage
+	(*ExplainedFlag)(nil),               // 28: dona.v1.ExplainedFlag
+	nil,                                 // 29: dona.v1.AuditEntry.DetailEntry
+	(*VariantWeight)(nil),               // 30: dona.v1.VariantWeight
+	(*RolloutStatus)(nil),               // 31: dona.v1.RolloutStatus
+	(*VariantStats)(nil),                // 32: dona.v1.VariantStats
+	(*TrafficSplit)(nil),                // 33: dona.v1.TrafficSplit
+	(*Ingress)(nil),                     // 34: dona.v1.Ingress
+	(*StartRolloutRequest)(nil),         // 35: dona.v1.StartRolloutRequest
+	(*Comparison)(nil),                  // 36: dona.v1.Comparison
+	(*ControlRolloutRequest)(nil),       // 37: dona.v1.ControlRolloutRequest
+	(*SetWeightsRequest)(nil),           // 38: dona.v1.SetWeightsRequest
+	(*ComparedTraffic)(nil),             // 39: dona.v1.ComparedTraffic
+	(*structpb.Struct)(nil),             // 40: google.protobuf.Struct
+	(*Endpoint)(nil),                    // 41: dona.v1.Endpoint
+	(Reason)(0),                         // 42: dona.v1.Reason
 }
 var file_dona_v1_insights_proto_depIdxs = []int32{
 	0,  // 0: dona.v1.ListServiceSummariesRequest.view:type_name -> dona.v1.SummaryView
 	3,  // 1: dona.v1.ListServiceSummariesReply.services:type_name -> dona.v1.ServiceSummary
 	0,  // 2: dona.v1.ListServiceSummariesReply.view:type_name -> dona.v1.SummaryView
-	26, // 3: dona.v1.ServiceSummary.weights:type_name -> dona.v1.VariantWeight
-	27, // 4: dona.v1.ServiceSummary.rollout:type_name -> dona.v1.RolloutStatus
-	28, // 5: dona.v1.ServiceSummary.stats:type_name -> dona.v1.VariantStats
+	30, // 3: dona.v1.ServiceSummary.weights:type_name -> dona.v1.VariantWeight
+	31, // 4: dona.v1.ServiceSummary.rollout:type_name -> dona.v1.RolloutStatus
+	32, // 5: dona.v1.ServiceSummary.stats:type_name -> dona.v1.VariantStats
 	5,  // 6: dona.v1.ServiceSummary.recent_quarantines:type_name -> dona.v1.RecentQuarantine
-	4,  // 7: dona.v1.ServiceSummary.status:type_name -> dona.v1.BriefStatus
-	29, // 8: dona.v1.ServiceSummary.ingresses:type_name -> dona.v1.Ingress
-	26, // 9: dona.v1.BriefStatus.weights:type_name -> dona.v1.VariantWeight
-	9,  // 10: dona.v1.ListRolloutsReply.rollouts:type_name -> dona.v1.RolloutDetail
-	27, // 11: dona.v1.RolloutDetail.status:type_name -> dona.v1.RolloutStatus
-	30, // 12: dona.v1.RolloutDetail.spec:type_name -> dona.v1.StartRolloutRequest
-	11, // 13: dona.v1.RolloutDetail.points:type_name -> dona.v1.RolloutPoint
-	31, // 14: dona.v1.RolloutDetail.comparison:type_name -> dona.v1.Comparison
-	10, // 15: dona.v1.RolloutDetail.traffic_after_promotion:type_name -> dona.v1.TrafficAfterPromotion
-	11, // 16: dona.v1.TrafficAfterPromotion.points:type_name -> dona.v1.RolloutPoint
-	32, // 17: dona.v1.TrafficAfterPromotion.all:type_name -> dona.v1.ComparedTraffic
-	32, // 18: dona.v1.TrafficAfterPromotion.routes:type_name -> dona.v1.ComparedTraffic
-	28, // 19: dona.v1.RolloutPoint.canary:type_name -> dona.v1.VariantStats
-	28, // 20: dona.v1.RolloutPoint.stable:type_name -> dona.v1.VariantStats
-	14, // 21: dona.v1.ListAuditEntriesReply.entries:type_name -> dona.v1.AuditEntry
-	25, // 22: dona.v1.AuditEntry.detail:type_name -> dona.v1.AuditEntry.DetailEntry
-	18, // 23: dona.v1.AuditEntry.evidence:type_name -> dona.v1.EvidenceRef
-	15, // 24: dona.v1.AuditEntry.text:type_name -> dona.v1.AuditText
-	16, // 25: dona.v1.AuditText.facts:type_name -> dona.v1.AuditFact
-	17, // 26: dona.v1.AuditText.rows:type_name -> dona.v1.AuditRow
-	33, // 27: dona.v1.ExplainRequest.attributes:type_name -> google.protobuf.Struct
-	23, // 28: dona.v1.ExplainReply.stages:type_name -> dona.v1.ExplainStage
-	34, // 29: dona.v1.ExplainReply.endpoint:type_name -> dona.v1.Endpoint
-	24, // 30: dona.v1.ExplainReply.flags:type_name -> dona.v1.ExplainedFlag
-	35, // 31: dona.v1.ExplainedFlag.reason:type_name -> dona.v1.Reason
-	1,  // 32: dona.v1.Insights.ListServiceSummaries:input_type -> dona.v1.ListServiceSummariesRequest
-	6,  // 33: dona.v1.Insights.ListRollouts:input_type -> dona.v1.ListRolloutsRequest
-	8,  // 34: dona.v1.Insights.GetRollout:input_type -> dona.v1.GetRolloutRequest
-	12, // 35: dona.v1.Insights.ListAuditEntries:input_type -> dona.v1.ListAuditEntriesRequest
-	19, // 36: dona.v1.Insights.GetEvidence:input_type -> dona.v1.GetEvidenceRequest
-	21, // 37: dona.v1.Insights.Explain:input_type -> dona.v1.ExplainRequest
-	2,  // 38: dona.v1.Insights.ListServiceSummaries:output_type -> dona.v1.ListServiceSummariesReply
-	7,  // 39: dona.v1.Insights.ListRollouts:output_type -> dona.v1.ListRolloutsReply
-	9,  // 40: dona.v1.Insights.GetRollout:output_type -> dona.v1.RolloutDetail
-	13, // 41: dona.v1.Insights.ListAuditEntries:output_type -> dona.v1.ListAuditEntriesReply
-	20, // 42: dona.v1.Insights.GetEvidence:output_type -> dona.v1.GetEvidenceReply
-	22, // 43: dona.v1.Insights.Explain:output_type -> dona.v1.ExplainReply
-	38, // [38:44] is the sub-list for method output_type
-	32, // [32:38] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	33, // 7: dona.v1.ServiceSummary.traffic:type_name -> dona.v1.TrafficSplit
+	4,  // 8: dona.v1.ServiceSummary.status:type_name -> dona.v1.BriefStatus
+	34, // 9: dona.v1.ServiceSummary.ingresses:type_name -> dona.v1.Ingress
+	30, // 10: dona.v1.BriefStatus.weights:type_name -> dona.v1.VariantWeight
+	9,  // 11: dona.v1.ListRolloutsReply.rollouts:type_name -> dona.v1.RolloutDetail
+	31, // 12: dona.v1.RolloutDetail.status:type_name -> dona.v1.RolloutStatus
+	35, // 13: dona.v1.RolloutDetail.spec:type_name -> dona.v1.StartRolloutRequest
+	15, // 14: dona.v1.RolloutDetail.points:type_name -> dona.v1.RolloutPoint
+	36, // 15: dona.v1.RolloutDetail.comparison:type_name -> dona.v1.Comparison
+	14, // 16: dona.v1.RolloutDetail.traffic_after_promotion:type_name -> dona.v1.TrafficAfterPromotion
+	33, // 17: dona.v1.RolloutDetail.traffic:type_name -> dona.v1.TrafficSplit
+	12, // 18: dona.v1.ReleaseActions.actions:type_name -> dona.v1.ReleaseAction
+	13, // 19: dona.v1.ReleaseActions.start:type_name -> dona.v1.RolloutChoices
+	37, // 20: dona.v1.ReleaseAction.control:type_name -> dona.v1.ControlRolloutRequest
+	38, // 21: dona.v1.ReleaseAction.weights:type_name -> dona.v1.SetWeightsRequest
+	33, // 22: dona.v1.ReleaseAction.traffic:type_name -> dona.v1.TrafficSplit
+	15, // 23: dona.v1.TrafficAfterPromotion.points:type_name -> dona.v1.RolloutPoint
+	39, // 24: dona.v1.TrafficAfterPromotion.all:type_name -> dona.v1.ComparedTraffic
+	39, // 25: dona.v1.TrafficAfterPromotion.routes:type_name -> dona.v1.ComparedTraffic
+	32, // 26: dona.v1.RolloutPoint.canary:type_name -> dona.v1.VariantStats
+	32, // 27: dona.v1.RolloutPoint.stable:type_name -> dona.v1.VariantStats
+	18, // 28: dona.v1.ListAuditEntriesReply.entries:type_name -> dona.v1.AuditEntry
+	29, // 29: dona.v1.AuditEntry.detail:type_name -> dona.v1.AuditEntry.DetailEntry
+	22, // 30: dona.v1.AuditEntry.evidence:type_name -> dona.v1.EvidenceRef
+	19, // 31: dona.v1.AuditEntry.text:type_name -> dona.v1.AuditText
+	20, // 32: dona.v1.AuditText.facts:type_name -> dona.v1.AuditFact
+	21, // 33: dona.v1.AuditText.rows:type_name -> dona.v1.AuditRow
+	40, // 34: dona.v1.ExplainRequest.attributes:type_name -> google.protobuf.Struct
+	27, // 35: dona.v1.ExplainReply.stages:type_name -> dona.v1.ExplainStage
+	41, // 36: dona.v1.ExplainReply.endpoint:type_name -> dona.v1.Endpoint
+	28, // 37: dona.v1.ExplainReply.flags:type_name -> dona.v1.ExplainedFlag
+	42, // 38: dona.v1.ExplainedFlag.reason:type_name -> dona.v1.Reason
+	1,  // 39: dona.v1.Insights.ListServiceSummaries:input_type -> dona.v1.ListServiceSummariesRequest
+	6,  // 40: dona.v1.Insights.ListRollouts:input_type -> dona.v1.ListRolloutsRequest
+	8,  // 41: dona.v1.Insights.GetRollout:input_type -> dona.v1.GetRolloutRequest
+	10, // 42: dona.v1.Insights.GetReleaseActions:input_type -> dona.v1.GetReleaseActionsRequest
+	16, // 43: dona.v1.Insights.ListAuditEntries:input_type -> dona.v1.ListAuditEntriesRequest
+	23, // 44: dona.v1.Insights.GetEvidence:input_type -> dona.v1.GetEvidenceRequest
+	25, // 45: dona.v1.Insights.Explain:input_type -> dona.v1.ExplainRequest
+	2,  // 46: dona.v1.Insights.ListServiceSummaries:output_type -> dona.v1.ListServiceSummariesReply
+	7,  // 47: dona.v1.Insights.ListRollouts:output_type -> dona.v1.ListRolloutsReply
+	9,  // 48: dona.v1.Insights.GetRollout:output_type -> dona.v1.RolloutDetail
+	11, // 49: dona.v1.Insights.GetReleaseActions:output_type -> dona.v1.ReleaseActions
+	17, // 50: dona.v1.Insights.ListAuditEntries:output_type -> dona.v1.ListAuditEntriesReply
+	24, // 51: dona.v1.Insights.GetEvidence:output_type -> dona.v1.GetEvidenceReply
+	26, // 52: dona.v1.Insights.Explain:output_type -> dona.v1.ExplainReply
+	46, // [46:53] is the sub-list for method output_type
+	39, // [39:46] is the sub-list for method input_type
+	39, // [39:39] is the sub-list for extension type_name
+	39, // [39:39] is the sub-list for extension extendee
+	0,  // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_insights_proto_init() }
@@ -2158,13 +2544,17 @@ func file_dona_v1_insights_proto_init() {
 		return
 	}
 	file_dona_v1_control_proto_init()
+	file_dona_v1_insights_proto_msgTypes[11].OneofWrappers = []any{
+		(*ReleaseAction_Control)(nil),
+		(*ReleaseAction_Weights)(nil),
+	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_insights_proto_rawDesc), len(file_dona_v1_insights_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   25,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -22,6 +22,7 @@ const (
 	Insights_ListServiceSummaries_FullMethodName = "/dona.v1.Insights/ListServiceSummaries"
 	Insights_ListRollouts_FullMethodName         = "/dona.v1.Insights/ListRollouts"
 	Insights_GetRollout_FullMethodName           = "/dona.v1.Insights/GetRollout"
+	Insights_GetReleaseActions_FullMethodName    = "/dona.v1.Insights/GetReleaseActions"
 	Insights_ListAuditEntries_FullMethodName     = "/dona.v1.Insights/ListAuditEntries"
 	Insights_GetEvidence_FullMethodName          = "/dona.v1.Insights/GetEvidence"
 	Insights_Explain_FullMethodName              = "/dona.v1.Insights/Explain"
@@ -64,6 +65,17 @@ type InsightsClient interface {
 	//
 	// Audit: none.
 	GetRollout(ctx context.Context, in *GetRolloutRequest, opts ...grpc.CallOption) (*RolloutDetail, error)
+	// Returns what the caller can do to a service's release now. The host tries each action
+	// without saving it, and lists those that it would accept and that would change something.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: the service or variant name is invalid.
+	// - NOT_FOUND: the service does not exist.
+	//
+	// Durability: read-only.
+	//
+	// Audit: none.
+	GetReleaseActions(ctx context.Context, in *GetReleaseActionsRequest, opts ...grpc.CallOption) (*ReleaseActions, error)
 	// Lists the entries of one audit chain, newest first. A call examines up to 10,000
 	// entries, so a short or empty page may not be the last. Entries are not verified,
 	// and archived ones are omitted; use GetAttestation for both.
@@ -139,6 +151,16 @@ func (c *insightsClient) GetRollout(ctx context.Context, in *GetRolloutRequest, 
 	return out, nil
 }
 
+func (c *insightsClient) GetReleaseActions(ctx context.Context, in *GetReleaseActionsRequest, opts ...grpc.CallOption) (*ReleaseActions, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReleaseActions)
+	err := c.cc.Invoke(ctx, Insights_GetReleaseActions_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *insightsClient) ListAuditEntries(ctx context.Context, in *ListAuditEntriesRequest, opts ...grpc.CallOption) (*ListAuditEntriesReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListAuditEntriesReply)
@@ -206,6 +228,17 @@ type InsightsServer interface {
 	//
 	// Audit: none.
 	GetRollout(context.Context, *GetRolloutRequest) (*RolloutDetail, error)
+	// Returns what the caller can do to a service's release now. The host tries each action
+	// without saving it, and lists those that it would accept and that would change something.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: the service or variant name is invalid.
+	// - NOT_FOUND: the service does not exist.
+	//
+	// Durability: read-only.
+	//
+	// Audit: none.
+	GetReleaseActions(context.Context, *GetReleaseActionsRequest) (*ReleaseActions, error)
 	// Lists the entries of one audit chain, newest first. A call examines up to 10,000
 	// entries, so a short or empty page may not be the last. Entries are not verified,
 	// and archived ones are omitted; use GetAttestation for both.
@@ -259,6 +292,9 @@ func (UnimplementedInsightsServer) ListRollouts(context.Context, *ListRolloutsRe
 }
 func (UnimplementedInsightsServer) GetRollout(context.Context, *GetRolloutRequest) (*RolloutDetail, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetRollout not implemented")
+}
+func (UnimplementedInsightsServer) GetReleaseActions(context.Context, *GetReleaseActionsRequest) (*ReleaseActions, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetReleaseActions not implemented")
 }
 func (UnimplementedInsightsServer) ListAuditEntries(context.Context, *ListAuditEntriesRequest) (*ListAuditEntriesReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListAuditEntries not implemented")
@@ -344,6 +380,24 @@ func _Insights_GetRollout_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Insights_GetReleaseActions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetReleaseActionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InsightsServer).GetReleaseActions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Insights_GetReleaseActions_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InsightsServer).GetReleaseActions(ctx, req.(*GetReleaseActionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Insights_ListAuditEntries_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListAuditEntriesRequest)
 	if err := dec(in); err != nil {
@@ -416,6 +470,10 @@ var Insights_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetRollout",
 			Handler:    _Insights_GetRollout_Handler,
+		},
+		{
+			MethodName: "GetReleaseActions",
+			Handler:    _Insights_GetReleaseActions_Handler,
 		},
 		{
 			MethodName: "ListAuditEntries",
