@@ -27,7 +27,9 @@ func (p *Plane) Overview(tx store.ReadTx, service string) (*donav1.ServiceSummar
 	}
 	var trafficErr error
 	s.RecentQuarantines, err = p.recentQuarantines(tx, service)
-	s.Traffic, trafficErr = p.Traffic(tx, service)
+	if len(s.Weights) > 0 {
+		s.Traffic, trafficErr = p.Traffic(tx, service)
+	}
 	return s, cmp.Or(err, trafficErr)
 }
 

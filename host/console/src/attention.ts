@@ -1,6 +1,6 @@
 // Decides which services the overview lists by their headline, and in which order.
 import type { Alert, ReleaseSummary, ServiceSummary } from "./api.gen";
-import { basisPoints } from "./components/split";
+import { shareOf } from "./components/split";
 import { levelOf } from "./summary";
 
 /** Most urgent first. */
@@ -9,14 +9,10 @@ type Urgency = (typeof urgencies)[number];
 
 export type Headline = { service: string; summary: ReleaseSummary; urgency: Urgency };
 
-function serves({ weights }: ServiceSummary, variant?: string) {
-  return weights?.some((weight) => weight.variant === variant && basisPoints(weight) > 0) ?? false;
-}
-
 /** Whether the headline is about a version that has lost its traffic. An outage has the same level. */
 function isFinishedRollback(service: ServiceSummary) {
   const { state, canary_variant: canary, summary } = service.rollout ?? {};
-  return state === "STATE_ROLLED_BACK" && summary?.variant === canary && !serves(service, canary);
+  return state === "STATE_ROLLED_BACK" && summary?.variant === canary && !shareOf(service.traffic, canary);
 }
 
 function urgencyOf(service: ServiceSummary, summary: ReleaseSummary): Urgency {

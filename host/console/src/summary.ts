@@ -1,6 +1,5 @@
-import type { ReleaseSummary, ReleaseSummaryAction, ReleaseSummaryLevel, RolloutStatus } from "./api.gen";
+import type { ReleaseAction, ReleaseActions, ReleaseSummary, ReleaseSummaryLevel } from "./api.gen";
 import type { Tone } from "./components/layout";
-import { isLive } from "./components/rollout-state";
 
 type Level = { name: string; tone: Tone; rank: number };
 
@@ -25,19 +24,15 @@ export function covers(summary: ReleaseSummary | undefined, text: string) {
   return summary?.details?.some((detail) => withoutCounts(detail) === withoutCounts(text)) ?? false;
 }
 
-export const actionKey = ({ kind, variant, differences }: ReleaseSummaryAction) =>
-  JSON.stringify([kind, variant, differences?.toSorted()]);
+export const actionKey = ({ control, weights }: ReleaseAction) =>
+  JSON.stringify(weights ?? { ...control, differences: control?.differences?.toSorted() });
 
-/** What a confirmation depends on. It excludes the counts, which grow with every request. */
-function situation(status: RolloutStatus, { kind }: ReleaseSummaryAction) {
-  const { level, headline, variant } = status.summary ?? {};
-  const phase = isLive(status) ? "live" : status.state;
-  const step = kind === "KIND_APPROVE" ? status.step_index : undefined;
-  return JSON.stringify([status.id, phase, step, level, variant, withoutCounts(headline)]);
-}
-
-/** Whether the host still offers an action, for the same release and the same finding. */
-export function stillOffered(action: ReleaseSummaryAction, shown: RolloutStatus, now: RolloutStatus = {}) {
-  const offered = now.summary?.actions?.some((other) => actionKey(other) === actionKey(action)) ?? false;
-  return offered && situation(now, action) === situation(shown, action);
+/**
+ * Whether the host still offers an action with the same effect and, if it was recommended, for the
+ * same finding. That excludes the finding's counts, which grow with every request.
+ */
+export function stillOffered(shown: ReleaseAction, { actions = [] }: ReleaseActions) {
+  const now = actions.find((action) => actionKey(action) === actionKey(shown));
+  const sameFinding = !shown.finding || withoutCounts(now?.finding) === withoutCounts(shown.finding);
+  return now?.effect === shown.effect && sameFinding;
 }

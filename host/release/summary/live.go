@@ -49,6 +49,8 @@ func (in *Input) weighted() string {
 		return in.canary() + " is replacing " + in.stable()
 	case in.live() && in.Share == units.FullShare:
 		return in.canary() + " serves everyone"
+	case in.inStep() && !in.runs(in.stable()) && in.runs(in.canary()):
+		return in.stable() + " has no healthy instance, so requests fail over to " + in.canary()
 	case in.live() && in.Share > 0:
 		return fmt.Sprintf("%s gets %s%% of the traffic", in.canary(), units.Percent(in.Share))
 	}

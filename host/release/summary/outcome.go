@@ -361,6 +361,10 @@ func (in *Input) noInstance() *finding {
 		return nil
 	case in.runs(other):
 		f.level, f.now = warning, []string{"Requests fail over to " + other + ", unless the last resort is turned off"}
+		if records.WhyBarred(in.History, other) != "" {
+			f.level, f.failing = failed, true
+			f.now = []string{other + " gets no requests unless you go back to it", "Start " + variant + " again, or release another version"}
+		}
 		// After a switch, such as a return to an earlier version, the other one is what the operator has left.
 		if in.Rollout.StepStartedMs != 0 {
 			in.offerWayBack(f, other)

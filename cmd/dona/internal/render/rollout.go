@@ -28,7 +28,7 @@ func RolloutOf(reply *donav1.StatusReply) Rollout {
 	dormant := reply.GetDormantVariants()
 	return Rollout{
 		Status:      reply.GetRollout(),
-		Weights:     reply.GetConfig().GetWeights(),
+		Weights:     weightsInEffect(reply.GetTraffic(), reply.GetConfig().GetWeights()),
 		Images:      reply.GetVariantImages(),
 		Quarantined: slices.DeleteFunc(slices.Clone(reply.GetConfig().GetQuarantinedVariants()), func(v string) bool { return slices.Contains(dormant, v) }),
 		Dormant:     len(dormant),

@@ -129,7 +129,7 @@ func (s Style) variants(reply *donav1.StatusReply) []string {
 	for _, e := range c.GetEndpoints() {
 		get(e.GetVariant()).endpoints++
 	}
-	for _, w := range c.GetWeights() {
+	for _, w := range weightsInEffect(reply.GetTraffic(), c.GetWeights()) {
 		get(w.GetVariant()).weight = weightPercent(w)
 	}
 	window := uint32(60)
@@ -151,7 +151,7 @@ func (s Style) variants(reply *donav1.StatusReply) []string {
 			abandoned = append(abandoned, fmt.Sprintf("%s: %d abandoned by the caller, not counted in REQUESTS", Clean(variant), n))
 		}
 	}
-	return append(t.lines(s), abandoned...)
+	return slices.Concat(t.lines(s), boundarySplits(reply.GetTraffic()), abandoned)
 }
 
 // Percent formats basis points (hundredths of a percent) without trailing zeros.

@@ -12,7 +12,7 @@ import { Alarms } from "./overview-alarms";
 import { Headlines, useAttention } from "./overview-attention";
 import { PoolSummary } from "./overview-pool";
 
-function LiveRollout({ summary: { service, weights, rollout = {} } }: { summary: ServiceSummary }) {
+function LiveRollout({ summary: { service, traffic, rollout = {} } }: { summary: ServiceSummary }) {
   return (
     <a class="tile" href={rolloutLink(service, rollout.id)}>
       <div class="row">
@@ -22,7 +22,7 @@ function LiveRollout({ summary: { service, weights, rollout = {} } }: { summary:
       <span class="muted">
         {transition(rollout)} · Step {num(rollout.step_index) + 1} of {schedule(rollout).length}
       </span>
-      {weights && <Split service={service} weights={weights} canary={rollout.canary_variant} />}
+      {traffic?.shares && <Split service={service} traffic={traffic} canary={rollout.canary_variant} />}
       {rollout.summary ? (
         <span class="note">{printable(rollout.summary.headline)}</span>
       ) : (
@@ -96,7 +96,7 @@ function Services({ rows, filtered }: { rows?: ServiceSummary[]; filtered: boole
         ["Flags", (s) => count(s.flags), "number"],
         [
           "Traffic",
-          (s) => s.weights && <Split service={s.service} weights={s.weights} canary={liveCanary(s.rollout)} />,
+          (s) => s.traffic?.shares && <Split service={s.service} traffic={s.traffic} canary={liveCanary(s.rollout)} />,
           "wide",
         ],
         [

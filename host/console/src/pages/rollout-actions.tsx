@@ -1,121 +1,134 @@
-import { call } from "../api";
-import type { ControlRolloutRequestAction, ReleaseSummaryActionKind, RolloutStatus } from "../api.gen";
-import { confirmAction } from "../components/dialog";
-import { isLive, schedule, stateName } from "../components/rollout-state";
-import { num, share } from "../format";
+import { type ApiError, call } from "../api";
+import type { ControlRolloutRequestAction, ReleaseAction, RolloutStatus } from "../api.gen";
+import { Confirm, openDialog } from "../components/dialog";
+import { Notice } from "../components/layout";
+import { stateName } from "../components/rollout-state";
+import { printable } from "../format";
+import { useQuery } from "../query";
+import { actionKey, stillOffered } from "../summary";
 import { showPreview } from "./rollout-preview";
 
-type Action = {
-  action: ControlRolloutRequestAction;
-  verb: string;
-  offered?: boolean;
-  effect: string;
-  look?: string;
-  /** The actions of the summary card that replace this button. */
-  replacedBy?: ReleaseSummaryActionKind[];
+type Look = {
+  /** Replaces the host's label on the dialog's button. */
+  verb?: (variant: string) => string;
+  /** Whether it takes traffic from a version. */
+  danger?: boolean;
+  /** Whether its button stands out when the host recommends it. Giving up a release or a warning should not. */
+  prominent?: boolean;
+  result?: (variant: string) => string;
 };
 
-export function approveEffect(status: RolloutStatus) {
-  const next = schedule(status)[num(status.step_index) + 1];
-  const outcome = next ? `advances to ${share(next.basis_points)} of the traffic` : "is promoted";
-  return `If its checks still pass, ${status.canary_variant} ${outcome}.`;
+const looks: Partial<Record<ControlRolloutRequestAction, Look>> = {
+  ACTION_ROLLBACK_TO: { verb: (variant) => `Go back to ${variant}`, danger: true, prominent: true },
+  ACTION_ROLLBACK: { danger: true },
+  ACTION_ABORT: { verb: () => "Abort", danger: true },
+  ACTION_APPROVE: { prominent: true },
+  ACTION_RESUME: { prominent: true },
+  ACTION_ACCEPT_DIFFERENCE: { verb: () => "Accept", result: (variant) => `The differences of ${variant} are accepted` },
+  ACTION_LIFT_QUARANTINE: { result: (variant) => `${variant} can be released again` },
+};
+
+const lookOf = ({ control }: ReleaseAction): Look => (control?.action && looks[control.action]) ?? {};
+
+const staleMessage = "The release changed while this dialog was open. Cancel and review it again.";
+
+/** Sends an action's request, and returns the message of its success. */
+async function perform(action: ReleaseAction, reason?: string) {
+  if (action.weights) {
+    await call("SetWeights", { ...action.weights, reason });
+    return `${action.weights.shares?.[0]?.variant} has all traffic`;
+  }
+  const after = await call("ControlRollout", { ...action.control, reason });
+  const result = lookOf(action).result?.(action.control?.variant ?? "");
+  // A deferred rollback or abort is no success. The summary says what it waits for.
+  const deferred = after.typed_alarms?.some(({ kind }) => kind === "KIND_DEFERRED");
+  return result ?? (deferred ? "" : `The rollout of ${after.service} is ${stateName(after).toLowerCase()}`);
 }
 
-export const resumeEffect = "The rollout continues from its current step.";
+type Scope = { service?: string; variant?: string };
+type Offer = { scope: Scope; action: ReleaseAction; status?: RolloutStatus };
 
-export const abortEffect = ({ stable_variant: stable, canary_variant: canary }: RolloutStatus) =>
-  `Traffic returns to ${stable}. ${canary} is not quarantined, so flags can still route to it.`;
-
-export const describeResult = (after: RolloutStatus) =>
-  after.alarm ?? `The rollout of ${after.service} is ${stateName(after).toLowerCase()}`;
-
-function actions(status: RolloutStatus): Action[] {
-  const { state, canary_variant: canary, stable_variant: stable, awaiting_approval: awaiting } = status;
-  const live = isLive(status);
-  return [
-    {
-      action: "ACTION_APPROVE",
-      verb: "Approve",
-      look: "primary",
-      offered: awaiting,
-      effect: approveEffect(status),
-      replacedBy: ["KIND_APPROVE"],
-    },
-    {
-      action: "ACTION_RESUME",
-      verb: "Resume",
-      look: "primary",
-      offered: state === "STATE_PAUSED" && !awaiting,
-      effect: resumeEffect,
-      replacedBy: ["KIND_RESUME"],
-    },
-    {
-      action: "ACTION_PAUSE",
-      verb: "Pause",
-      offered: live && state !== "STATE_PAUSED",
-      effect: "The rollout stays at its current step until you resume it.",
-    },
-    {
-      action: "ACTION_PROMOTE_ALL",
-      verb: "Promote",
-      offered: live && state !== "STATE_PENDING",
-      effect: `${canary} receives all traffic immediately. The remaining steps and checks are skipped.`,
-    },
-    {
-      action: "ACTION_ABORT",
-      verb: "Abort",
-      offered: live,
-      effect: abortEffect(status),
-      replacedBy: ["KIND_ABORT"],
-    },
-    {
-      action: "ACTION_ROLLBACK",
-      verb: "Roll back",
-      look: "bad",
-      offered: live || state === "STATE_PROMOTED" || state === "STATE_ABORTED",
-      effect: `All traffic returns to ${stable}. ${canary} is quarantined, so flags stop routing to it too.`,
-      replacedBy: ["KIND_GO_BACK", "KIND_GO_BACK_AND_START"],
-    },
-  ];
+/** Confirms an action as it was when its button was chosen. */
+function ConfirmOffer({ scope, action, status }: Offer) {
+  const { control, label = "" } = action;
+  const look = lookOf(action);
+  // Without names, the host accepts all that the rollout has found.
+  const listed = control?.action === "ACTION_ACCEPT_DIFFERENCE" && (control.differences ?? status?.differences);
+  const latest = useQuery("GetReleaseActions", scope, 1000).data;
+  async function run(reason?: string) {
+    if (!stillOffered(action, await call("GetReleaseActions", scope))) throw new Error(staleMessage);
+    return perform(action, reason).catch((error: ApiError) => {
+      // The host has just tried this request, so only a change since then can make it fail.
+      throw error.code === "failed_precondition" ? new Error(staleMessage) : error;
+    });
+  }
+  const verb = printable(look.verb?.(control?.variant ?? "") ?? label);
+  const subject = control?.variant ?? (control && status?.canary_variant);
+  return (
+    <Confirm
+      title={`${scope.service}: ${verb}${subject && !verb.includes(subject) ? ` ${subject}` : ""}?`}
+      effect={printable(action.effect)}
+      verb={verb}
+      danger={look.danger}
+      askReason
+      obstacle={latest && !stillOffered(action, latest) ? staleMessage : undefined}
+      run={run}
+    >
+      {listed && (
+        <ul aria-label="Differences" class="differences">
+          {listed.map((difference) => (
+            <li key={difference}>
+              <code>{printable(difference)}</code>
+            </li>
+          ))}
+        </ul>
+      )}
+      <p class="note">The audit log records this with your identity.</p>
+    </Confirm>
+  );
 }
 
-function confirmControl(shown: RolloutStatus, { action, verb, effect }: Action) {
-  const { service } = shown;
-  confirmAction({
-    title: `${verb} ${service} ${shown.canary_variant}?`,
-    effect,
-    verb,
-    askReason: true,
-    danger: action === "ACTION_ROLLBACK",
-    async run(reason) {
-      // ControlRollout acts on the newest rollout, and the dialog may have been open for a while.
-      const { status: now = {} } = await call("GetRollout", { service });
-      if (now.id !== shown.id || (action === "ACTION_APPROVE" && now.step_index !== shown.step_index)) {
-        throw new Error("The rollout changed while this dialog was open. Cancel and review it again.");
-      }
-      return describeResult(await call("ControlRollout", { service, rollout_id: shown.id, action, reason }));
-    },
-  });
+function ReadOnly({ status }: { status?: RolloutStatus }) {
+  const changes = status?.summary?.actions?.filter(({ kind }) => kind !== "KIND_REPORT") ?? [];
+  const labels = changes.map(({ label }) => `“${printable(label)}”`);
+  if (!labels.length) return null;
+  return <p class="muted">Your role is read-only. An admin or a deployer can choose {labels.join(" or ")}.</p>;
 }
 
-export function RolloutActions({ status }: { status: RolloutStatus }) {
-  const isOnCard = ({ replacedBy }: Action) =>
-    status.summary?.actions?.some(({ kind }) => kind && replacedBy?.includes(kind));
+type Props = {
+  service?: string;
+  status?: RolloutStatus;
+  /** Whether the service has a newer rollout than status. Only its canary can still be acted on. */
+  past?: boolean;
+};
+
+/** The buttons for what the host offers this user now, or why there are none. */
+export function ReleaseActions({ service, status, past }: Props) {
+  const scope = { service, variant: past ? status?.canary_variant : undefined };
+  const { data: offers, error } = useQuery("GetReleaseActions", scope, 1000);
+  if (error && !offers) return <Notice tone="bad">{`The actions could not be loaded: ${error.message}`}</Notice>;
+  // The status is polled separately, so it can briefly be that of another rollout.
+  if (!offers || (!past && offers.rollout_id !== status?.id)) return null;
+  if (offers.read_only) return past ? null : <ReadOnly status={status} />;
+  const [first] = offers.actions ?? [];
+  const isUrged = status?.summary?.needs_attention && first?.finding && lookOf(first).prominent;
   return (
     <>
-      {isLive(status) && (
-        <button type="button" onClick={() => showPreview(status)}>
+      {offers.actions?.map((action) => (
+        <button
+          key={actionKey(action)}
+          type="button"
+          class={isUrged && action === first ? "primary" : undefined}
+          aria-haspopup="dialog"
+          onClick={() => openDialog(<ConfirmOffer scope={scope} action={action} status={status} />)}
+        >
+          {printable(action.label)}
+        </button>
+      ))}
+      {offers.previewable && status && !past && (
+        <button type="button" aria-haspopup="dialog" onClick={() => showPreview(status)}>
           Preview
         </button>
-      )}
-      {actions(status).map(
-        (a) =>
-          a.offered &&
-          !isOnCard(a) && (
-            <button key={a.action} type="button" class={a.look} onClick={() => confirmControl(status, a)}>
-              {a.verb}
-            </button>
-          ),
       )}
     </>
   );

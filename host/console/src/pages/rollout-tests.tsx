@@ -2,7 +2,7 @@ import type { RolloutStatus } from "../api.gen";
 import { Definition } from "../components/definition";
 import { Badge, Card, type Tone } from "../components/layout";
 import { Table } from "../components/table";
-import { count, printable } from "../format";
+import { count, printable, sum } from "../format";
 
 type Row = { name: string; result: string; tone: Tone };
 
@@ -15,9 +15,18 @@ export function RolloutTests({ status: { tests = {} } }: { status: RolloutStatus
     ...rowsOf("Regressed", "bad", tests.regressions),
     ...rowsOf("Fails on both", "warn", tests.failing),
     ...rowsOf("Flaky", "info", tests.flaky),
+    ...rowsOf("Fails, and did not run on stable", "warn", tests.unmatched),
+    ...rowsOf("Ambiguous name", "warn", tests.ambiguous),
   ];
   if (!rows.length && !tests.message) return null;
-  const unlisted = (tests.regression_count ?? 0) + (tests.failing_count ?? 0) + (tests.flaky_count ?? 0) - rows.length;
+  const totals = [
+    tests.regression_count,
+    tests.failing_count,
+    tests.flaky_count,
+    tests.unmatched_count,
+    tests.ambiguous_count,
+  ];
+  const unlisted = sum(totals.map((total) => total ?? 0)) - rows.length;
   const omitted = unlisted > 0 ? ` Not listed: ${count(unlisted)}.` : "";
   return (
     <Card

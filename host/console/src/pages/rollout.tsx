@@ -16,11 +16,10 @@ import { showEntry, Timeline } from "../components/timeline";
 import { capitalize, duration, label, num, share } from "../format";
 import { usePagedQuery, useQuery } from "../query";
 import { rolloutLink, serviceLink } from "../router";
-import { usePermissions } from "../session";
 import { covers } from "../summary";
-import { RolloutActions } from "./rollout-actions";
 import { RolloutCharts } from "./rollout-charts";
 import { AfterPromotion, RolloutComparison, SecondOpinions } from "./rollout-comparison";
+import { StartButton } from "./rollout-start";
 import { RolloutTests } from "./rollout-tests";
 import { SummaryCard } from "./summary-card";
 
@@ -44,7 +43,12 @@ function stepProgress(
   return { tone: stateTone(status), done: lengthMs ? elapsed / lengthMs : 1, text };
 }
 
-function Progress({ detail: { status = {}, spec, canary_basis_points: canary = 0 } }: { detail: RolloutDetail }) {
+function Progress({ detail }: { detail: RolloutDetail }) {
+  const { status = {}, spec, traffic, canary_basis_points: canary = 0 } = detail;
+  const atEnd = [
+    { variant: status.stable_variant, basis_points: 10000 - canary },
+    { variant: status.canary_variant, basis_points: canary },
+  ];
   return (
     <div class="columns">
       <Card title="Steps">
@@ -62,16 +66,13 @@ function Progress({ detail: { status = {}, spec, canary_basis_points: canary = 0
           })}
         </ol>
       </Card>
-      <Card title={isLive(status) ? "Traffic split" : "Final traffic split"}>
+      <Card title={detail.current ? "Traffic split" : "Weights at its end"}>
         <div class="body">
-          <Split
-            service={status.service}
-            canary={status.canary_variant}
-            weights={[
-              { variant: status.stable_variant, basis_points: 10000 - canary },
-              { variant: status.canary_variant, basis_points: canary },
-            ]}
-          />
+          {detail.current && !traffic ? (
+            <span class="muted">Unknown</span>
+          ) : (
+            <Split service={status.service} canary={status.canary_variant} traffic={traffic ?? { shares: atEnd }} />
+          )}
         </div>
       </Card>
     </div>
@@ -172,6 +173,8 @@ function Explanation({ status, current, latest }: { status: RolloutStatus; curre
   );
 }
 
+const isTransition = (entry: AuditEntry) => entry.kind?.startsWith("rollout.");
+
 function Report({ detail, status }: { detail: RolloutDetail; status: RolloutStatus }) {
   // The time range spares the host from scanning the rest of the log. The margin covers clock skew.
   const margin = 60_000;
@@ -191,7 +194,7 @@ function Report({ detail, status }: { detail: RolloutDetail; status: RolloutStat
       <Explanation
         status={status}
         current={detail.current}
-        latest={events.paging.index === 0 ? events.data?.entries?.[0] : undefined}
+        latest={events.paging.index === 0 ? events.data?.entries?.find(isTransition) : undefined}
       />
       <RolloutTests status={status} />
       <Progress detail={detail} />
@@ -219,16 +222,16 @@ function Report({ detail, status }: { detail: RolloutDetail; status: RolloutStat
 
 function NewerRollout({ service }: { service: string }) {
   const status = useQuery("GetRollout", { service }, 5000).data?.status;
-  if (!status || !isLive(status)) return null;
+  if (!status) return null;
   return (
     <Notice tone="info" action={<a href={rolloutLink(service, status.id)}>Open rollout</a>}>
-      A newer rollout, <strong>{transition(status)}</strong>, is {stateName(status).toLowerCase()}.
+      A newer rollout, <strong>{transition(status)}</strong>, {isLive(status) ? "is" : "was"}{" "}
+      {stateName(status).toLowerCase()}.
     </Notice>
   );
 }
 
 export function Rollout({ service, id }: { service: string; id?: string }) {
-  const { change } = usePermissions();
   const query = useQuery("GetRollout", { service, id }, 1000);
   const { status, current, started_unix_ms: started, ended_unix_ms: ended } = query.data ?? {};
   // The apply that starts a rollout is audited in the same transaction, and so has the same time.
@@ -251,7 +254,7 @@ export function Rollout({ service, id }: { service: string; id?: string }) {
           </>
         )
       }
-      actions={status && current && change && <RolloutActions status={status} />}
+      actions={current && <StartButton service={service} onlyIfPossible />}
     >
       {status && !current && <NewerRollout service={service} />}
       <Loaded query={query}>{(detail) => <Report detail={detail} status={detail.status ?? {}} />}</Loaded>

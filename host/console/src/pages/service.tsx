@@ -1,18 +1,17 @@
 import type { ComponentChildren } from "preact";
 import type { RolloutStatus, StatusReply } from "../api.gen";
-import { openDialog } from "../components/dialog";
 import { Badge, Card, Empty, Facts, Loaded, Notice, Page, type Tone } from "../components/layout";
 import { isLive } from "../components/rollout-state";
-import { basisPoints } from "../components/split";
+import { describeShares, shareOf } from "../components/split";
 import { Table } from "../components/table";
 import { Version } from "../components/version";
 import { count, decimal, errorRate, latency, num, plural, share } from "../format";
 import { useQuery } from "../query";
 import { rolloutLink } from "../router";
-import { usePermissions } from "../session";
 import { covers } from "../summary";
 import { versionColors } from "../version-colors";
-import { StartRollout } from "./rollout-start";
+import { ReleaseActions } from "./rollout-actions";
+import { StartButton } from "./rollout-start";
 import { Callers, Experience } from "./service-callers";
 import { Endpoints, endpointRows } from "./service-endpoints";
 import { Explain } from "./service-explain";
@@ -48,20 +47,22 @@ function Notices({ status: { rollout, warnings = [], checks, watchers, health } 
   );
 }
 
-function variantNames({ config = {}, stats = [] }: StatusReply) {
-  const { endpoints = [], weights = [], quarantined_variants: quarantined = [] } = config;
-  const names = [...endpoints, ...weights, ...stats].map((item) => item.variant ?? "");
+function variantNames({ config = {}, traffic, stats = [] }: StatusReply) {
+  const { endpoints = [], quarantined_variants: quarantined = [] } = config;
+  const names = [...endpoints, ...(traffic?.shares ?? []), ...stats].map((item) => item.variant ?? "");
   return [...new Set([...names, ...quarantined])].sort();
 }
 
 function Variants({ service, status }: { service: string; status: StatusReply }) {
-  const { endpoints = [], weights = [], quarantined_variants: quarantined = [] } = status.config ?? {};
+  const { endpoints = [], quarantined_variants: quarantined = [] } = status.config ?? {};
+  const { shares = [], boundaries = [] } = status.traffic ?? {};
+  const exceptions = boundaries.map((boundary) => ` Traffic in ${boundary.name}: ${describeShares(boundary.shares)}.`);
   const rows = variantNames(status).map((name) => ({ name, ...status.stats?.find((s) => s.variant === name) }));
-  const weighted = weights.map((weight) => weight.variant);
+  const weighted = shares.map((item) => item.variant);
   // Only the versions that share the traffic must differ. The others can be many.
   const colorOf = (name: string) => versionColors(service, weighted.includes(name) ? weighted : [name])(name);
   return (
-    <Card title="Variants" note="Rates and latencies cover the last minute.">
+    <Card title="Variants" note={`Rates and latencies cover the last minute.${exceptions.join("")}`}>
       <Table
         rows={rows}
         id={(v) => v.name}
@@ -78,11 +79,7 @@ function Variants({ service, status }: { service: string; status: StatusReply })
               </>
             ),
           ],
-          [
-            "Traffic",
-            (v) => weights.length > 0 && share(basisPoints(weights.find((w) => w.variant === v.name) ?? {})),
-            "number",
-          ],
+          ["Traffic", (v) => shares.length > 0 && share(shareOf(status.traffic, v.name)), "number"],
           ["Endpoints", (v) => count(endpoints.filter((e) => e.variant === v.name).length), "number"],
           ["Requests/s", (v) => decimal(num(v.requests) / (v.window_seconds ?? 60)), "number"],
           ["Errors", (v) => errorRate(v.errors, v.requests), "number"],
@@ -135,7 +132,6 @@ function Panels({ service, status }: { service: string; status: StatusReply }) {
 
 export function Service({ service }: { service: string }) {
   const query = useQuery("GetStatus", { service });
-  const { change } = usePermissions();
   const status = query.data;
   const config = status?.config;
   return (
@@ -148,11 +144,7 @@ export function Service({ service }: { service: string }) {
           <a class="button" href={`#/audit?service=${service}`}>
             Audit log
           </a>
-          {change && status && (
-            <button type="button" onClick={() => openDialog(<StartRollout service={service} status={status} />)}>
-              Start rollout
-            </button>
-          )}
+          <StartButton service={service} />
         </>
       }
     >
@@ -162,6 +154,11 @@ export function Service({ service }: { service: string }) {
             <Experience status={status} />
             {status.rollout && <Release rollout={status.rollout} />}
             <Notices status={status} />
+            {!status.rollout && (
+              <div class="row choices">
+                <ReleaseActions service={service} />
+              </div>
+            )}
             <Panels service={service} status={status} />
           </>
         )}

@@ -6,7 +6,7 @@ import { duration, printable } from "../format";
 import { useQuery } from "../query";
 import { rolloutLink } from "../router";
 import { levelOf } from "../summary";
-import { SummaryActions } from "./summary-actions";
+import { ReleaseActions } from "./rollout-actions";
 
 export function LevelBadge({ summary }: { summary?: ReleaseSummary }) {
   const { name, tone } = levelOf(summary);
@@ -72,7 +72,7 @@ function Details({ status, summary }: { status: RolloutStatus; summary: ReleaseS
 
 type Props = {
   status: RolloutStatus;
-  /** Whether this is the service's newest rollout. ControlRollout acts on no other. */
+  /** Whether this is the service's newest rollout. */
   current?: boolean;
   /** Leads to more about this rollout, and stands for an action that shows its report. */
   link?: ComponentChildren;
@@ -107,7 +107,7 @@ export function SummaryCard({ status, current, link }: Props) {
       {summary.now && <p>{printable(summary.now)}</p>}
       <div class="row choices">
         {reportFirst && links}
-        {current && <SummaryActions status={status} />}
+        <ReleaseActions service={status.service} status={status} past={!current} />
         {!reportFirst && links}
       </div>
       <Details status={status} summary={summary} />
