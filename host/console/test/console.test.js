@@ -180,7 +180,10 @@ step("watches a rollback and opens its evidence", async () => {
   await sees("at most 20", card("Checks").getByRole("row", { name: /Error rate.*Breach/ }));
   await sees("rollout.rollback", card("Events"));
   await button("View evidence").click();
-  assert.match(await page.getByLabel("Evidence: checks").inputValue(), /BREACH/i);
+  await dialog()
+    .getByRole("row", { name: /Breach/ })
+    .first()
+    .waitFor();
   await page.reload();
   await page
     .getByRole("img", { name: /^Error rate since .* canary [1-9]/ })
@@ -751,19 +754,19 @@ step("promotes, rolls back, and opens a past rollout", async () => {
   await button("Promote").click();
   await dona("rollout abort web");
   await startRollout();
-  await button("Promote", dialog()).click();
-  await sees("The rollout changed");
+  await sees("The release changed", dialog());
+  assert.ok(await button("Promote", dialog()).isDisabled());
   await confirm("Cancel");
   await sees((await status("web")).rollout.id, page.locator(".page-head"));
   await control("Promote");
   await seesState("Promoted");
-  await control("Roll back");
+  await control("Go back to v1");
   await seesState("Rolled back");
   await startRollout();
   await open("services/web");
   await card("Rollouts").getByRole("link").last().click();
   await page.getByRole("img", { name: /^Error rate since .* canary [1-9]/ }).waitFor();
-  assert.equal(await page.locator(".page-head button").count(), 0);
+  assert.equal(await button("Abort").count(), 0);
   await page.getByRole("link", { name: "Open rollout" }).click();
   await control("Abort");
   await seesState("Aborted");

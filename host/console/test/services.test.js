@@ -105,8 +105,8 @@ step("keeps a version's colour across pages, releases and charts", async () => {
 step("separates two versions that meet with the same colour, and repairs its list", async () => {
   let variants = [];
   await page.route("**/ListServiceSummaries", (request) => {
-    const weights = variants.map((variant) => ({ variant, weight: 10 }));
-    return request.fulfill({ json: { services: [{ service: "shop", weights }] } });
+    const shares = variants.map((variant) => ({ variant, basis_points: 1000 }));
+    return request.fulfill({ json: { services: [{ service: "shop", traffic: { shares } }] } });
   });
   async function colorsOf(...shown) {
     variants = shown;
@@ -131,7 +131,7 @@ function service(name, state, level, { summary } = {}) {
   const headline = { LEVEL_FAILED: "v2 was rolled back", LEVEL_WARNING: "a check of v2 has no data" }[level];
   return {
     service: name,
-    weights: [{ variant: state === "STATE_ROLLED_BACK" ? "v1" : "v2", weight: 100 }],
+    traffic: { shares: [{ variant: state === "STATE_ROLLED_BACK" ? "v1" : "v2", basis_points: 10000 }] },
     rollout: {
       state,
       stable_variant: "v1",

@@ -99,12 +99,6 @@ async function intercept(method, change) {
   return () => page.unrouteAll({ behavior: "wait" });
 }
 
-/** Replaces the summary's actions, for one whose cause would take long to stage. The host still performs it. */
-async function alwaysOffer(action) {
-  await intercept("GetStatus", (json) => Object.assign(json.rollout.summary, { actions: [action] }));
-  return intercept("GetRollout", (json) => Object.assign(json.status.summary, { actions: [action] }));
-}
-
 before(async () => {
   process.env.DONA_IDENTITY = "cluster/admin/operator";
   await sh("dona-host init cluster");
@@ -179,7 +173,7 @@ step("goes back from the rollout's page, although the counts have grown", async 
   await choose("KIND_GO_BACK");
   assert.equal(await button("Roll back").count(), 0);
   assert.deepEqual(await banners(), []);
-  await sees(/All traffic returns to v1.* v2 is quarantined/, dialog());
+  await sees(/v1 gets all traffic.* v2 is quarantined/, dialog());
   const read = await release().locator("dl").textContent();
   await inspect("summary-go-back");
   await until(async () => (await release().locator("dl").textContent()) !== read);
@@ -202,7 +196,7 @@ step("disables the way back when the old version stops, and offers to start it",
   await sees("The release changed", dialog());
   await confirm("Cancel");
   await choose("KIND_GO_BACK_AND_START");
-  await sees("v1 has stopped, so you must start it", dialog());
+  await sees("the rollback waits until you start or repair it", dialog());
   await confirm("Cancel");
 });
 
@@ -228,10 +222,8 @@ step("accepts a difference with the keyboard, as the signed-in deployer", async 
 });
 
 step("goes back to a stopped version once it runs", async () => {
-  const restore = await alwaysOffer({ kind: "KIND_GO_BACK_AND_START", label: "Go back, then start v1", variant: "v1" });
-  await button("Go back, then start v1").click();
+  await button("Go back to v1").click();
   await confirm("Go back to v1");
-  await restore();
   await sees("v1 cannot serve", release());
   assert.equal(await visit("GET", "/", users[1]), "v3");
   await startVariant("web", "v1", serveAs("v1"));
@@ -257,7 +249,7 @@ step("does not act on a release that started after the dialog opened", async () 
   await page.reload();
   await release().waitFor();
   await page.evaluate(() => Object.defineProperty(document, "hidden", { value: true }));
-  await Promise.all([page.waitForResponse("**/GetRollout"), choose("KIND_RESUME", "api")]);
+  await Promise.all([page.waitForResponse("**/GetReleaseActions"), choose("KIND_RESUME", "api")]);
   await startPaused();
   await button("Resume", dialog()).click();
   await sees("The release changed", dialog().getByRole("alert"));
@@ -282,15 +274,12 @@ step("resumes, aborts and tries again", async () => {
   assert.equal((await rollout("api")).state, "STATE_PROGRESSING");
   await dona("rollout pause api");
   await choose("KIND_ABORT", "api");
-  await sees("Traffic returns to v1", dialog());
+  await sees("v1 gets all traffic", dialog());
   await confirm("Abort");
   assert.equal((await rollout("api")).state, "STATE_ABORTED");
   await dona("rollout rollback api");
-  const restore = await alwaysOffer({ kind: "KIND_TRY_AGAIN", label: "Allow v2 again", variant: "v2" });
-  await page.reload();
   await button("Allow v2 again").click();
-  await confirm("Try again");
-  await restore();
+  await confirm("Allow v2 again");
   assert.equal((await status("api")).config.quarantined_variants, undefined);
   assert.equal((await audited("quarantine.lift", "api")).length, 1);
 });
@@ -313,8 +302,11 @@ const laterAlarm = details.join("; ").replace("4 of 9", "15 of 30");
 const otherAlarms = [`${details[0]}; the store is full`, "the certificate of example.com has expired"];
 
 step("shows routes and errors as text, and keeps the alarms that the summary does not cover", async () => {
-  let summary = hostile;
-  await intercept("GetRollout", (json) => Object.assign(json.status, { summary }));
+  const summary = hostile;
+  const control = { action: "ACTION_ACCEPT_DIFFERENCE", variant: "v2", differences: accept.differences };
+  const offered = { label: markup, effect: markup, finding: summary.headline, control };
+  let action = offered;
+  await intercept("GetReleaseActions", (json) => Object.assign(json, { actions: [action] }));
   const restore = await intercept("GetStatus", (json) => {
     json.rollout.summary = summary;
     json.health = {
@@ -343,13 +335,10 @@ step("shows routes and errors as text, and keeps the alarms that the summary doe
   await inspect();
 
   // A dialog is disabled by a new finding in the same rollout too.
-  for (const change of [
-    { headline: "GET /other fails on v2" },
-    { actions: [{ ...accept, differences: ["failure"] }] },
-  ]) {
-    summary = { ...hostile, ...change };
+  for (const change of [{ finding: "GET /other fails on v2" }, { control: { ...control, differences: ["failure"] } }]) {
+    action = { ...offered, ...change };
     await sees("The release changed", dialog());
-    summary = hostile;
+    action = offered;
     await dialog().getByRole("alert").waitFor({ state: "detached" });
   }
   await confirm("Cancel");
@@ -418,6 +407,10 @@ step("shows the release's own tests and their message as text", async () => {
     regressions: [`Cart > ${markup}`],
     failing_count: 1,
     failing: ["Auth > legacy"],
+    unmatched_count: 1,
+    unmatched: ["Cart > coupon"],
+    ambiguous_count: 1,
+    ambiguous: ["Cart > empty"],
     message: `${markup}\nsecond line`,
     message_test: "Cart > total",
   };
@@ -432,6 +425,10 @@ step("shows the release's own tests and their message as text", async () => {
     `Cart > ${markup}`,
     "Fails on both",
     "Auth > legacy",
+    "Fails, and did not run on stable",
+    "Cart > coupon",
+    "Ambiguous name",
+    "Cart > empty",
   ]);
   await inspect("release-tests");
   await restore();
