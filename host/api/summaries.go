@@ -153,6 +153,7 @@ func (v summaryViews) status(ctx context.Context, name string) (*donav1.ServiceS
 		built, err := v.c.Plane.Build(tx, name, nil)
 		if errs[4] = err; err == nil {
 			reply.Config = built.Config
+			reply.Traffic, errs[4] = built.Traffic(tx)
 		}
 		return cmp.Or(errs[:]...)
 	})
@@ -181,7 +182,7 @@ func briefStatus(reply *donav1.StatusReply) *donav1.ServiceSummary {
 	if reply.Health.Outage != nil {
 		brief.Outage = reply.Health.Summary
 	}
-	return &donav1.ServiceSummary{Service: config.Service, Rollout: reply.Rollout, Status: brief}
+	return &donav1.ServiceSummary{Service: config.Service, Rollout: reply.Rollout, Traffic: reply.Traffic, Status: brief}
 }
 
 func (v summaryViews) ingresses(ctx context.Context, name string) (*donav1.ServiceSummary, error) {

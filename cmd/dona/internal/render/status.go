@@ -330,7 +330,7 @@ func (s Style) Overview(replies []*donav1.ServiceSummary) []string {
 	for _, r := range replies {
 		c := r.GetStatus()
 		weights := make([]string, 0, len(c.GetWeights()))
-		for _, w := range c.GetWeights() {
+		for _, w := range weightsInEffect(r.GetTraffic(), c.GetWeights()) {
 			weights = append(weights, Clean(w.GetVariant())+" "+weightPercent(w))
 		}
 		rollout := "-"
