@@ -158,8 +158,8 @@ func (h *Host) wire() error {
 	h.alarms.Poll("outage", tracker.Alarms)
 	h.alarms.Poll("certificate", tracker.CertificateAlarms)
 	h.alarms.PollTexts("residency", control.Presence.Alarms)
-	h.alarms.PollTexts("missing_caller", control.Presence.MissingAlarms)
-	h.alarms.PollTexts("plugins", h.plugins.Alarms)
+	h.alarms.Poll("missing_caller", control.Presence.MissingAlarms)
+	h.alarms.Poll("plugins", h.plugins.TypedAlarms)
 	h.alarms.PollTexts("audit", st.Audit.Damaged)
 	h.alarms.Poll(notify.IncidentSource, func() []alarm.Alarm { return releaseAlarms(rollouts) })
 	h.alarms.Count(notify.IncidentSource, func() int { return summary.CountUrgent(rollouts.Incidents()) })
@@ -171,7 +171,7 @@ func (h *Host) wire() error {
 	if issuer := h.identity.Issuer(); issuer != nil {
 		h.alarms.PollTexts("identity", issuer.Alarms)
 	}
-	h.alarms.PollTexts("adoption", st.Cluster.Monitor.Alarms)
+	h.alarms.Poll("adoption", st.Cluster.Monitor.Alarms)
 
 	p.loops = slices.Concat([]loop.Loop{
 		loop.New("sessions", p.sessions.Run),

@@ -172,6 +172,7 @@ func TestEveryCallInEveryState(t *testing.T) {
 
 // withoutStore has the calls that a waiting host serves, and whether their sample succeeds.
 var withoutStore = map[string]bool{
+	donav1.Access_GetCaller_FullMethodName:         true,
 	donav1.HostAdmin_GetHost_FullMethodName:        true,
 	donav1.HostAdmin_ListPlugins_FullMethodName:    true,
 	donav1.HostAdmin_BackupStore_FullMethodName:    true,

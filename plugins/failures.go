@@ -21,13 +21,15 @@ const (
 	returnGrace = 250 * time.Millisecond
 )
 
-// failures summarizes a plugin's failed calls. Guarded by supervisor.mu.
+// failures summarizes a plugin's failed calls, and keeps its latest error of any kind. Guarded by supervisor.mu.
 type failures struct {
 	count          uint64
 	last           string
 	at             time.Time
 	logged, warned time.Time
 }
+
+func (f *failures) note(reason string) { f.last, f.at = clip(reason, 512), time.Now() }
 
 // Failed records a call that produced no result. reason must not contain secrets.
 func (h *Host) Failed(id ID, reason string) {
@@ -38,7 +40,8 @@ func (h *Host) Failed(id ID, reason string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f := &s.failures
-	f.count, f.last, f.at = f.count+1, clip(reason, 512), time.Now()
+	f.count++
+	f.note(reason)
 	if time.Since(f.logged) >= logFailuresEvery {
 		f.logged = f.at
 		s.logger.Warn("plugin call failed", "error", f.last, "failed_calls", f.count)

@@ -73,10 +73,10 @@ func (s *supervisor) reload(old *generation, p proven) error {
 		return err
 	}
 	s.publish(p.generation)
-	s.host.events.emit(s.event(EventReload, p.generation, fmt.Sprintf("generation %d replaced %d", p.generation.number, old.number)))
 	if err := p.generation.heldBack; err != nil {
 		return fmt.Errorf("reload plugin %s: %w", s.id, err)
 	}
+	s.host.events.emit(s.event(EventReload, p.generation, fmt.Sprintf("generation %d replaced %d", p.generation.number, old.number)))
 	return nil
 }
 

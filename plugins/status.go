@@ -28,7 +28,7 @@ func (s *supervisor) status() *donav1.PluginStatus {
 		State: string(s.state), Reason: s.reasonLocked(), Digest: s.file.Digest,
 		Generation: s.number, Starts: s.starts, Exits: s.exits, Required: s.config().Required,
 	}
-	if f := s.failures; f.count > 0 {
+	if f := s.failures; !f.at.IsZero() {
 		p.FailedCalls, p.LastError, p.LastErrorUnix = f.count, f.last, f.at.Unix()
 	}
 	if g := s.current; g != nil {

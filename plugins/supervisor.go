@@ -168,10 +168,10 @@ func (s *supervisor) run(ctx context.Context) {
 		}
 		if err == nil {
 			s.publish(g)
-			if s.asked != nil {
+			if s.asked != nil && g.heldBack == nil {
 				s.host.events.emit(s.event(EventReload, g, fmt.Sprintf("generation %d started", g.number)))
-				s.answer(g.heldBack)
 			}
+			s.answer(g.heldBack)
 			err = s.serve(ctx, g)
 		}
 		var forever *permanentError
@@ -364,6 +364,9 @@ func (s *supervisor) crashed(g *generation, why string) error {
 	if words := g.output.cause(); words != "" {
 		reason += "; last output: " + words
 	}
+	s.mu.Lock()
+	s.failures.note(reason)
+	s.mu.Unlock()
 	ev := s.event(EventCrash, g, reason)
 	how := exit.String()
 	if g.attached() {

@@ -93,6 +93,7 @@ func (s *supervisor) noteSwitch(file File, err error) {
 	}
 	wait := min(max(now.Sub(since), firstRetry), s.host.options.Limits.QuarantineFor)
 	s.failed = failedSwitch{cause: clip(err.Error(), 512), digest: file.Digest, since: since, retry: now.Add(wait)}
+	s.failures.note(s.failed.cause)
 }
 
 // acceptsUses checks a new version against Options.InUse.
@@ -179,29 +180,4 @@ func (h *Host) Sync(ctx context.Context, id ID) error {
 		return nil
 	}
 	return h.Reload(ctx, id.Kind, id.Name)
-}
-
-// Alarms describes each plugin that is quarantined, or that is in use but does not run its
-// pinned version with its current settings. It never waits.
-func (h *Host) Alarms() (lines []string) {
-	for _, s := range h.all() {
-		s.mu.Lock()
-		switch {
-		case s.state == StateQuarantined:
-			lines = append(lines, fmt.Sprintf("plugin %s is quarantined and will be retried: %s", s.id, s.reasonLocked()))
-		case s.current != nil && s.current.file.Dropped && s.note != "":
-			lines = append(lines, fmt.Sprintf("plugin %s runs version %s, but its file %s", s.id, s.version, s.note))
-		case s.current != nil && s.origin == SourceFile && s.note != "":
-			lines = append(lines, fmt.Sprintf("plugin %s runs version %s, but the pinned file %s", s.id, s.version, s.note))
-		case s.failed.cause == "":
-		case s.current == nil:
-			lines = append(lines, fmt.Sprintf("plugin %s is not running: %s", s.id, s.failed.cause))
-		case s.file.Version != s.current.file.Version:
-			lines = append(lines, fmt.Sprintf("plugin %s runs version %s instead of the pinned %s: %s", s.id, s.version, s.file.Version, s.failed.cause))
-		default:
-			lines = append(lines, fmt.Sprintf("plugin %s could not be reloaded and keeps its previous process: %s", s.id, s.failed.cause))
-		}
-		s.mu.Unlock()
-	}
-	return lines
 }

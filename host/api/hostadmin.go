@@ -50,31 +50,33 @@ func (s *HostAdmin) GetHost(ctx context.Context, _ *donav1.GetHostRequest) (*don
 	if s.Operate.FormatDue != nil {
 		h.FormatUpgradeUnix = max(s.Operate.FormatDue().Unix(), 0)
 	}
-	for _, a := range s.Alarms() {
-		addAlarm(h, a)
-	}
-	if err := s.fromStore(ctx, h); err != nil && !away(err) {
+	frozen, err := s.fromStore(ctx, h)
+	if err != nil && !away(err) {
 		return nil, err
+	}
+	offered := remedies{store: s.Store, storeErr: err, writable: s.acceptsActions()}
+	for _, a := range append(offered.apply(ctx, s.Alarms()), frozen...) {
+		addAlarm(h, a)
 	}
 	return h, nil
 }
 
-// fromStore adds what only the store knows.
-func (s *HostAdmin) fromStore(ctx context.Context, h *donav1.HostStatus) (err error) {
+// fromStore adds what only the store knows, and returns the alarms of frozen removals.
+func (s *HostAdmin) fromStore(ctx context.Context, h *donav1.HostStatus) (alarms []alarm.Alarm, err error) {
 	if s.Operate.Others != nil {
 		if h.OtherHosts, err = s.Operate.Others(ctx); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	if s.Identities != nil {
 		a, err := s.Identities.Status(ctx)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		h.Ca = caStatus(a)
 	}
 	if s.Sessions == nil {
-		return nil
+		return nil, s.Store.View(ctx, func(store.ReadTx) error { return nil })
 	}
 	frozen, err := s.Sessions.Alarms(ctx)
 	for _, a := range frozen {
@@ -87,9 +89,9 @@ func (s *HostAdmin) fromStore(ctx context.Context, h *donav1.HostStatus) (err er
 		}
 		text := fmt.Sprintf("endpoint removals for %s are frozen until %s: %s, %d endpoints retained",
 			a.Scope, a.Until.UTC().Format("15:04:05"), a.Reason, a.Held)
-		addAlarm(h, alarm.Alarm{Source: "session", Service: service, Text: text})
+		alarms = append(alarms, alarm.Alarm{Source: "session", Service: service, Text: text})
 	}
-	return err
+	return alarms, err
 }
 
 // addAlarm keeps the two lists of a status in step.
@@ -97,6 +99,9 @@ func addAlarm(h *donav1.HostStatus, a alarm.Alarm) {
 	alert := &donav1.Alert{Kind: donav1.Alert_KIND_OTHER, Text: a.Text, Service: a.Service, Source: a.Source}
 	if a.Source == notify.IncidentSource && a.Service != "" {
 		alert.Kind = donav1.Alert_KIND_RELEASE
+	}
+	if a.Remedy != nil {
+		alert.Remedy, alert.Targets = a.Remedy.Kind, a.Remedy.Targets
 	}
 	h.Alarms = append(h.Alarms, a.Text)
 	h.TypedAlarms = append(h.TypedAlarms, alert)

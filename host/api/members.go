@@ -25,6 +25,10 @@ func newMembersServer(h *HostAdmin) *membersServer {
 
 func (s *membersServer) ListMembers(ctx context.Context, _ *controlplanev1.ListMembersRequest) (*controlplanev1.ListMembersResponse, error) {
 	list, err := s.registry.List(ctx)
+	permitted := callerMay(ctx, controlplanev1.Members_ForgetMembers_FullMethodName)
+	for _, m := range list {
+		m.CanForget = permitted && members.Absent(m.State)
+	}
 	return &controlplanev1.ListMembersResponse{Members: list}, err
 }
 

@@ -37,6 +37,10 @@ const (
 	namesShown  = 20 // of plugins, in an error
 
 	pinListTimeout = 3 * time.Second
+
+	reloadRequested = "plugin.reload_request"
+	reloadFailed    = "plugin.reload_failure"
+	operatorRequest = "asked for by an operator"
 )
 
 // pluginKinds are those that a request may name, whether this host has one or
@@ -46,6 +50,7 @@ var pluginKinds = []string{string(plugins.KindStrategy), string(plugins.KindProb
 // ListPlugins shows every plugin the host knows.
 func (s *HostAdmin) ListPlugins(ctx context.Context, _ *donav1.ListPluginsRequest) (*donav1.ListPluginsReply, error) {
 	reply := &donav1.ListPluginsReply{Plugins: s.Plugins.List()}
+	s.offerActions(ctx, reply.Plugins)
 	if cluster, ok := s.Plugins.(interface {
 		OtherHosts(context.Context) []*donav1.PluginStatus
 	}); ok {
@@ -61,17 +66,25 @@ func (s *HostAdmin) ListPlugins(ctx context.Context, _ *donav1.ListPluginsReques
 	return reply, nil
 }
 
-// ReloadPlugin replaces a plugin's process by a new one when that is proven. It
-// is in the audit log before it is done; the host's own entry follows when the
-// new process has taken over. A caller that goes away does not end the reload.
+// offerActions sets what the caller can do with this host's plugins.
+func (s *HostAdmin) offerActions(ctx context.Context, list []*donav1.PluginStatus) {
+	canReload := s.acceptsActions() && callerMay(ctx, donav1.HostAdmin_ReloadPlugin_FullMethodName)
+	canReadLogs := callerMay(ctx, donav1.HostAdmin_TailPluginLogs_FullMethodName)
+	for _, p := range list {
+		p.CanReload, p.CanReadLogs = canReload && p.State != string(plugins.StateStopped), canReadLogs
+	}
+}
+
+// ReloadPlugin replaces a plugin's process with one that has passed its startup checks. The
+// request is audited first, and then the outcome. A caller that goes away does not end the reload.
 func (s *HostAdmin) ReloadPlugin(ctx context.Context, req *donav1.PluginRequest) (*donav1.PluginStatus, error) {
-	id, err := s.ask(ctx, string(plugins.EventReload), req)
+	id, err := s.ask(ctx, reloadRequested, req)
 	var stopped bool // it is pinned, but does not run here, and the new settings may restore its key
 	if refusal.Is(err, refusal.NotFound) {
 		stopped, _ = s.Pins.Pinned(ctx, req.Kind, req.Name)
 	}
 	if stopped {
-		err = s.auditRequest(ctx, string(plugins.EventReload), id, nil)
+		err = s.auditPlugin(ctx, reloadRequested, id, nil, operatorRequest)
 	}
 	if err != nil {
 		return nil, err
@@ -83,11 +96,13 @@ func (s *HostAdmin) ReloadPlugin(ctx context.Context, req *donav1.PluginRequest)
 		reloading.Go(func() { others, othersErr = s.Pins.ReloadOthers(ctx, id) })
 	}
 	own := &donav1.PluginMember{Member: "host/" + s.HostID, State: donav1.PluginMember_STATE_OK}
+	began := time.Now()
 	err = s.Plugins.Reload(ctx, id.Kind, id.Name)
 	if stopped && errors.Is(err, plugins.ErrUnknown) {
 		err = s.awaitPinned(ctx, id)
 	}
 	if err != nil {
+		s.auditFailedReload(ctx, id, began)
 		err = s.pluginRefused(ctx, id, err)
 		own.State, own.Detail = donav1.PluginMember_STATE_FAILED, err.Error()
 	} else {
@@ -104,6 +119,20 @@ func (s *HostAdmin) ReloadPlugin(ctx context.Context, req *donav1.PluginRequest)
 		slices.SortFunc(status.Members, func(a, b *donav1.PluginMember) int { return cmp.Compare(a.Member, b.Member) })
 	}
 	return status, err
+}
+
+// auditFailedReload quotes only the plugin's own error. One in the settings may contain a secret,
+// and viewers read the audit log. If the caller has left, the reload continues, and nothing is written.
+func (s *HostAdmin) auditFailedReload(ctx context.Context, id plugins.ID, began time.Time) {
+	if ctx.Err() != nil {
+		return
+	}
+	status, _ := s.Plugins.Status(id.Kind, id.Name) // nil if it has been removed
+	reason := "see the host's log"
+	if status.GetLastErrorUnix() >= began.Unix() {
+		reason = status.GetLastError()
+	}
+	_ = s.auditPlugin(ctx, reloadFailed, id, status, reason) // the caller needs the reload's error more
 }
 
 // pinnedWait is how long a reload waits until this host has installed a pinned plugin again.
@@ -194,14 +223,14 @@ func (s *HostAdmin) ask(ctx context.Context, kind string, req *donav1.PluginRequ
 	if err != nil {
 		return id, err
 	}
-	return id, s.auditRequest(ctx, kind, id, is)
+	return id, s.auditPlugin(ctx, kind, id, is, operatorRequest)
 }
 
-// auditRequest records an operator's request. is may be nil.
-func (s *HostAdmin) auditRequest(ctx context.Context, kind string, id plugins.ID, is *donav1.PluginStatus) error {
+// auditPlugin records an operator's request or its failure. is may be nil.
+func (s *HostAdmin) auditPlugin(ctx context.Context, kind string, id plugins.ID, is *donav1.PluginStatus, reason string) error {
 	entry := audit.Entry{Kind: kind, Actor: actor(ctx), Detail: map[string]string{
 		"plugin_kind": string(id.Kind), "name": id.Name, "version": is.GetVersion(), "digest": is.GetDigest(),
-		"generation": strconv.FormatUint(is.GetGeneration(), 10), "reason": "asked for by an operator",
+		"generation": strconv.FormatUint(is.GetGeneration(), 10), "reason": reason,
 	}}
 	return s.Actions.Update(ctx, store.Hard, func(tx store.Tx) error { return s.Audit.Append(tx, audit.HostChain, entry) })
 }

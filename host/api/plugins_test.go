@@ -208,7 +208,7 @@ func TestPluginVerbs(t *testing.T) {
 		t.Fatalf("the chain is %v", chain)
 	}
 	for i, want := range []struct{ kind, name, generation string }{
-		{"plugin.reload", "prometheus", "4"}, {"plugin.reset", "least-connections", "0"},
+		{"plugin.reload_request", "prometheus", "4"}, {"plugin.reset", "least-connections", "0"},
 	} {
 		detail, _ := chain[i]["detail"].(map[string]any)
 		if chain[i]["kind"] != want.kind || chain[i]["actor"] != api.DevActor || detail["name"] != want.name || detail["generation"] != want.generation {
@@ -237,6 +237,9 @@ func TestReloadFails(t *testing.T) {
 		e.plugins.set(func(f *fakePlugins) { f.reload = func(context.Context) error { return tc.err } })
 		_, err := e.admin.ReloadPlugin(ctx(t), prometheus())
 		refused(t, tc.err.Error()[:20], err, tc.code, tc.words)
+		if chain := e.hostChain(); chain[len(chain)-1]["kind"] != "plugin.reload_failure" {
+			t.Errorf("the failure is not audited: %v", chain[len(chain)-1])
+		}
 	}
 	e.plugins.set(func(f *fakePlugins) {
 		f.reload = func(context.Context) error { e.stop(); return plugins.ErrAway }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/api/rpcstatus"
 	"github.com/dodona-project/dodona/host/fsck"
+	"github.com/dodona-project/dodona/host/internal/alarm"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/release/rollout"
 	"github.com/dodona-project/dodona/internal/spec/limits"
@@ -73,7 +74,8 @@ func (s *HostAdmin) AdoptStore(ctx context.Context, req *donav1.AdoptStoreReques
 	}
 	h.Warnings = append(rollout.RestoreWarnings(ctx, s.Store), ruleWarnings...)
 	if recorded != nil {
-		h.Alarms = append(h.Alarms, fmt.Sprintf("the store was adopted, but writing the audit entry failed and will be retried: %v", recorded))
+		text := fmt.Sprintf("the store was adopted, but writing the audit entry failed and will be retried: %v", recorded)
+		addAlarm(h, alarm.Alarm{Source: "adoption", Text: text})
 	}
 	return h, nil
 }

@@ -6,7 +6,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/alarm"
 	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -63,11 +65,14 @@ func (m *Monitor) OnInterrupt(f func()) (stop func() bool) {
 }
 
 // Alarms reports a missing release.
-func (m *Monitor) Alarms() []string {
+func (m *Monitor) Alarms() []alarm.Alarm {
 	if !m.Held() {
 		return nil
 	}
-	return []string{"the store was adopted, so clients keep their previous configuration and get no updates; restore yours, then run dona store release"}
+	return []alarm.Alarm{{
+		Text:   "the store was adopted, so clients keep their previous configuration and get no updates; restore yours, then run dona store release",
+		Remedy: &alarm.Remedy{Kind: donav1.Alert_REMEDY_RELEASE_STORE},
+	}}
 }
 
 // Start reads the release before the host serves, so that a store that was adopted long ago is not

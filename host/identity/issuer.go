@@ -142,7 +142,7 @@ func (i *Issuer) caAlarms() []string {
 		return []string{fmt.Sprintf("cannot issue identities: the key of CA %s is not in %s; copy it from a host that has it", v.activeID, i.keys.path)}
 	}
 	if end := v.signer.notAfter(); i.o.Wall().After(end.Add(-soonEnds)) {
-		return []string{fmt.Sprintf("CA %s expires at %s, and no SVID outlives it; rotate it with dona svid ca", v.signer.KeyID, end.UTC().Format(time.RFC3339))}
+		return []string{fmt.Sprintf("CA %s expires at %s, and no SVID outlives it; begin its rotation with dona svid ca prepare", v.signer.KeyID, end.UTC().Format(time.RFC3339))}
 	}
 	return nil
 }

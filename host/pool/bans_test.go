@@ -55,6 +55,26 @@ func TestBansAreListedUntilTheyEnd(t *testing.T) {
 	}
 }
 
+func TestProxiesWithoutAGatewayAreNotAvailable(t *testing.T) {
+	w := newWorld(t)
+	w.add("dc", 4)
+	resp, err := w.p.Availability(w.ctx)
+	w.must(err)
+	if c := resp.Counts; c.Total != 4 || c.Available != 0 || c.ByUse["UNASSIGNED"] != 4 {
+		t.Errorf("got %v", c)
+	}
+	for use, want := range map[controlplanev1.ProxyStatus_Use]uint32{controlplanev1.ProxyStatus_USE_UNASSIGNED: 4, controlplanev1.ProxyStatus_USE_AVAILABLE: 0} {
+		page, err := w.p.ListProxies(w.ctx, &controlplanev1.ListProxiesRequest{Use: use})
+		w.must(err)
+		if page.Total != want {
+			t.Errorf("%v: got %d proxies, want %d", use, page.Total, want)
+		}
+	}
+	if _, err := w.p.ListProxies(w.ctx, &controlplanev1.ListProxiesRequest{Use: 99}); err == nil {
+		t.Error("an unknown use was accepted")
+	}
+}
+
 func TestExtractionGivesBannedProxiesLast(t *testing.T) {
 	w := newWorld(t)
 	preferred, spare := w.add("dc", 12), w.add("spare", 1)

@@ -56,7 +56,7 @@ func (p *Pool) ListProxies(ctx context.Context, req *controlplanev1.ListProxiesR
 	if size == 0 {
 		size = 100
 	}
-	if req.State != "" || req.Query != "" {
+	if req.State != "" || req.Query != "" || req.Use != 0 {
 		return p.search(ctx, req, state, at, size)
 	}
 	resp := &controlplanev1.ListProxiesResponse{}
@@ -74,8 +74,15 @@ func (p *Pool) ListProxies(ctx context.Context, req *controlplanev1.ListProxiesR
 		if page, resp.NextPageToken, err = pageOf(tx, names, req.Upstream, at, size); err != nil {
 			return err
 		}
-		resp.Proxies, err = p.statuses(tx, have, page)
-		return err
+		if resp.Proxies, err = p.statuses(tx, have, page); err != nil {
+			return err
+		}
+		uses, err := p.readUsesOf(tx, have, page)
+		if err != nil {
+			return err
+		}
+		uses.describe(resp.Proxies, page)
+		return nil
 	})
 }
 
@@ -121,6 +128,9 @@ func checkList(req *controlplanev1.ListProxiesRequest) (state controlplanev1.Pro
 	}
 	if req.PageSize > limits.ProxyPage {
 		return 0, refusal.Field("page_size", "must be between 1 and %d, or 0 for the default of 100, got %d", limits.ProxyPage, req.PageSize)
+	}
+	if _, known := controlplanev1.ProxyStatus_Use_name[int32(req.Use)]; !known {
+		return 0, refusal.Field("use", "has the unknown value %d", req.Use)
 	}
 	if req.State == "" {
 		return 0, nil
@@ -290,7 +300,7 @@ func (p *Pool) Workers(ctx context.Context) (*controlplanev1.ListWorkersResponse
 	})
 }
 
-// Availability counts the proxies of each upstream by state.
+// Availability counts the proxies of each upstream by state and by use.
 func (p *Pool) Availability(ctx context.Context) (*controlplanev1.GetAvailabilityResponse, error) {
 	resp := &controlplanev1.GetAvailabilityResponse{}
 	proxies, err := p.inventory.read(ctx)
@@ -302,7 +312,7 @@ func (p *Pool) Availability(ctx context.Context) (*controlplanev1.GetAvailabilit
 		sources = p.o.Sources.Statuses()
 	}
 	return resp, p.o.Store.View(ctx, func(tx store.ReadTx) error {
-		resp.Upstreams = nil
+		resp.Upstreams, resp.Counts = nil, newProxyCounts()
 		have, err := p.lookUp(tx)
 		if err != nil {
 			return err
@@ -318,7 +328,7 @@ func (p *Pool) Availability(ctx context.Context) (*controlplanev1.GetAvailabilit
 				first = err // go on: the rest is fetched in the same round trip
 			}
 		}
-		avoided, err := totals.LoadAllAvoided(tx)
+		uses, err := p.readUses(tx, have)
 		if err := cmp.Or(first, err); err != nil {
 			return err
 		}
@@ -343,7 +353,9 @@ func (p *Pool) Availability(ctx context.Context) (*controlplanev1.GetAvailabilit
 					out.UnownedAvailable++
 				}
 			}
-			countBans(out, proxies[name], avoided)
+			countBans(out, proxies[name], uses.avoided)
+			out.Counts = newProxyCounts()
+			uses.count(proxies[name], out.Counts, resp.Counts)
 			for state, n := range byState {
 				out.ByState[strings.TrimPrefix(state.String(), "STATE_")] = n
 			}

@@ -21,15 +21,52 @@ func (p *Pool) search(ctx context.Context, req *controlplanev1.ListProxiesReques
 	if err != nil {
 		return nil, err
 	}
-	resp, query := &controlplanev1.ListProxiesResponse{}, strings.ToLower(strings.TrimSpace(req.Query))
-	after := &statev1.ProxyState{ExpiresMs: int64(at.score), Id: at.id}
-	var page []*statev1.ProxyState
-	for _, upstream := range slices.Sorted(maps.Keys(all)) {
-		if req.Upstream != "" && upstream != req.Upstream {
-			continue
+	var resp *controlplanev1.ListProxiesResponse
+	err = p.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
+		have, err := p.lookUp(tx)
+		if err != nil {
+			return err
 		}
+		uses, err := p.readUses(tx, have)
+		if err != nil {
+			return err
+		}
+		var page []*statev1.ProxyState
+		resp, page = searchPage(all, filterOf(req, state, uses), at, size)
+		if resp.Proxies, err = p.statuses(tx, have, page); err != nil {
+			return err
+		}
+		uses.describe(resp.Proxies, page)
+		return nil
+	})
+	return resp, err
+}
+
+func filterOf(req *controlplanev1.ListProxiesRequest, state controlplanev1.ProxyStatus_State, uses *useMap) func(*statev1.ProxyState) bool {
+	query := strings.ToLower(strings.TrimSpace(req.Query))
+	return func(s *statev1.ProxyState) bool {
+		switch {
+		case req.Upstream != "" && s.Upstream != req.Upstream:
+			return false
+		case state != 0 && s.State != state:
+			return false
+		case query != "" && !matchesQuery(s, query):
+			return false
+		case req.Use == 0:
+			return true
+		}
+		use, _ := uses.of(s)
+		return use == req.Use
+	}
+}
+
+// searchPage returns one page of the matches, and a response with their total and the next token.
+func searchPage(all stock, matches func(*statev1.ProxyState) bool, at pagePlace, size int) (resp *controlplanev1.ListProxiesResponse, page []*statev1.ProxyState) {
+	resp = &controlplanev1.ListProxiesResponse{}
+	after := &statev1.ProxyState{ExpiresMs: int64(at.score), Id: at.id}
+	for _, upstream := range slices.Sorted(maps.Keys(all)) {
 		for _, s := range all[upstream] {
-			if state != 0 && s.State != state || query != "" && !matchesQuery(s, query) {
+			if !matches(s) {
 				continue
 			}
 			resp.Total++
@@ -42,13 +79,7 @@ func (p *Pool) search(ctx context.Context, req *controlplanev1.ListProxiesReques
 		last := page[size-1]
 		page, resp.NextPageToken = page[:size], pagePlace{last.Upstream, uint64(last.ExpiresMs), last.Id}.String()
 	}
-	return resp, p.o.Store.View(ctx, func(tx store.ReadTx) error {
-		have, err := p.lookUp(tx)
-		if err == nil {
-			resp.Proxies, err = p.statuses(tx, have, page)
-		}
-		return err
-	})
+	return resp, page
 }
 
 func matchesQuery(s *statev1.ProxyState, query string) bool {

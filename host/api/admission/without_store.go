@@ -17,7 +17,8 @@ var errWaitingForStore = rpcstatus.Error(codes.Unavailable, protocol.StoreUnavai
 // worksWithoutStore lists the methods that a host serves while it waits for its store. All
 // others are rejected, because the components behind their handlers do not exist yet.
 var worksWithoutStore = map[string]bool{
-	// Diagnosis.
+	// Diagnosis. The console starts with GetCaller.
+	donav1.Access_GetCaller_FullMethodName:         true,
 	donav1.HostAdmin_GetHost_FullMethodName:        true,
 	donav1.HostAdmin_ListPlugins_FullMethodName:    true,
 	donav1.HostAdmin_TailPluginLogs_FullMethodName: true,

@@ -784,7 +784,7 @@ step("shows a plugin's error and logs as text, and reloads it", async () => {
   await button("Reload", card("Installed")).click();
   await confirm("Reload");
   await open("audit?kinds=plugin.");
-  await sees("plugin.reload");
+  await sees("Plugin reloaded");
 });
 
 step("pages and filters proxies, and shows source errors", async () => {

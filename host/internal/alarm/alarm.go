@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // maxListed limits the lines that List returns for one source.
@@ -24,6 +26,13 @@ type Alarm struct {
 	ID      string
 	Service string // empty if it is not about one service
 	Text    string
+	Remedy  *Remedy // nil if no call to the host clears it
+}
+
+// A Remedy is the call with which an operator clears an alarm. It is read-only.
+type Remedy struct {
+	Kind    donav1.Alert_Remedy
+	Targets []string
 }
 
 // Texts returns the texts of alarms.
@@ -55,7 +64,13 @@ type entry struct {
 }
 
 // Raise activates an alarm until Clear, or replaces its text.
-func (s *Set) Raise(key, text string) { s.put(key, entry{Alarm: Alarm{ID: key, Text: text}}) }
+func (s *Set) Raise(key, text string) { s.RaiseAlarm(key, Alarm{Text: text}) }
+
+// RaiseAlarm is Raise for an alarm that has more than a text.
+func (s *Set) RaiseAlarm(key string, a Alarm) {
+	a.ID = key
+	s.put(key, entry{Alarm: a})
+}
 
 // RaiseFor activates an alarm that clears itself unless it is raised again within
 // d. It suits events, which have no observable end, so another text is another alarm.

@@ -107,6 +107,9 @@ func (r Registry) Forget(ctx context.Context, actor string, ids []string) (forgo
 	return forgotten, err
 }
 
+// Absent reports whether a member in this state can be forgotten.
+func Absent(state controlplanev1.Member_State) bool { return state == silent || state == missing }
+
 func selectAbsent(all []*member, ids []string, now time.Time) (selected []*member, err error) {
 	known, absent := map[string]bool{}, map[string]bool{}
 	for _, m := range all {
@@ -114,7 +117,7 @@ func selectAbsent(all []*member, ids []string, now time.Time) (selected []*membe
 		known[m.Id] = true
 		absent[m.Id] = absent[m.Id] || state != running
 		wanted := len(ids) == 0 || slices.Contains(ids, m.Id)
-		if wanted && (state == silent || state == missing) {
+		if wanted && Absent(state) {
 			selected = append(selected, m)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/alarm"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 func (c *census) alarms(kind controlplanev1.Member_Kind) (alarms []alarm.Alarm) {
@@ -18,7 +19,8 @@ func (c *census) alarms(kind controlplanev1.Member_Kind) (alarms []alarm.Alarm) 
 		}
 		text := fmt.Sprintf("%s %s has disappeared without shutting down, and was last seen %s ago; restart it, or run dona pool forget %[2]s",
 			kindNames[kind], m.Id, m.silence(c.now).Round(time.Second))
-		alarms = append(alarms, alarm.Alarm{ID: m.Id, Text: text})
+		remedy := &alarm.Remedy{Kind: donav1.Alert_REMEDY_FORGET_MEMBERS, Targets: []string{m.Id}}
+		alarms = append(alarms, alarm.Alarm{ID: m.Id, Text: text, Remedy: remedy})
 	}
 	return alarms
 }

@@ -205,6 +205,19 @@ func (a Avoided) Bans(proxyID, routing string) (n int) {
 	return n
 }
 
+// Ejected reports whether a gateway has ejected a proxy.
+func (a Avoided) Ejected(proxyID string) bool {
+	return slices.ContainsFunc(a[proxyID], func(e *statev1.AvoidedProxy) bool { return e.Kind == kindEjection })
+}
+
+// Suspends reports whether an ejection or a ban keeps all of a routing's requests from a proxy.
+func (a Avoided) Suspends(proxyID, routing string) bool {
+	return slices.ContainsFunc(a[proxyID], func(e *statev1.AvoidedProxy) bool {
+		coversRouting := e.WholeRouting && e.Routing == routing && e.Client == ""
+		return e.Kind == kindEjection || coversRouting
+	})
+}
+
 // Sites lists the sites that have banned a proxy.
 func (a Avoided) Sites(proxyID string) (sites []string) {
 	for _, e := range a[proxyID] {

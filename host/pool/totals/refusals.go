@@ -12,9 +12,9 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// refusals returns the counted refusals of one site or of all, and the bans in effect, which may
+// refusals returns the counted refusals of the selected sites, and the bans in effect, which may
 // be older than the window.
-func (w *window) refusals(site string) (all []*controlplanev1.SiteRefusal) {
+func (w *window) refusals(filter siteFilter) (all []*controlplanev1.SiteRefusal) {
 	t := &w.sum.refusals
 	latest := map[rowKey]*statev1.AvoidedProxy{}
 	for _, entries := range w.avoided {
@@ -28,7 +28,7 @@ func (w *window) refusals(site string) (all []*controlplanev1.SiteRefusal) {
 	}
 	for i := range t.rows {
 		r := &t.rows[i]
-		if site != "" && !strings.EqualFold(r.name, site) {
+		if !filter.matches(r.name) {
 			continue
 		}
 		out := &controlplanev1.SiteRefusal{

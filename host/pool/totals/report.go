@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -12,7 +11,6 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/spec/limits"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -40,11 +38,9 @@ func (t *Totals) Report(ctx context.Context, req *controlplanev1.GetTrafficReque
 	if req.Limit > maxRows {
 		return nil, refusal.Field("limit", "must be between 1 and %d, or 0 for the default of %d, got %d", maxRows, defaultRows, req.Limit)
 	}
-	if err := refusal.Check("site", limits.Text(req.Site, maxSiteLen)); err != nil {
+	filter, err := t.siteFilterOf(req)
+	if err != nil {
 		return nil, err
-	}
-	if t.HideNames && req.Site != "" {
-		return nil, refusal.Field("site", "cannot be selected, because pool.store_names is false on this host")
 	}
 	w, err := t.readWindow(ctx, req.Window == controlplanev1.GetTrafficRequest_WINDOW_DAY)
 	if err != nil {
@@ -54,11 +50,11 @@ func (t *Totals) Report(ctx context.Context, req *controlplanev1.GetTrafficReque
 	resp := &controlplanev1.GetTrafficResponse{
 		From: timestamppb.New(w.from), To: timestamppb.New(w.to), Step: durationpb.New(w.step),
 		Total: w.sum.total.message(), DroppedOutcomes: w.sum.dropped, IncompleteRequests: w.sum.incomplete,
-		Upstreams: w.rows(&w.sum.upstreams, maxUpstreams), Sites: w.sites(req.Site, limit), Clients: w.rows(&w.sum.clients, limit),
+		Upstreams: w.rows(&w.sum.upstreams, maxUpstreams), Sites: w.sites(filter, limit), Clients: w.rows(&w.sum.clients, limit),
 	}
 	slices.SortStableFunc(resp.Upstreams, func(a, b *controlplanev1.TrafficRow) int { return cmp.Compare(b.Counts.Requests, a.Counts.Requests) })
 	resp.Series = w.series(resp.Upstreams[:min(len(resp.Upstreams), seriesUpstreams)])
-	refusals := w.refusals(req.Site)
+	refusals := w.refusals(filter)
 	resp.Refusals = selectRefusals(refusals, limit)
 	resp.MoreRefusals = uint32(len(refusals) - len(resp.Refusals))
 	return resp, t.nameProxies(ctx, resp.Refusals)
@@ -115,13 +111,17 @@ func (t *table) message(r *row) *controlplanev1.TrafficRow {
 	return &controlplanev1.TrafficRow{Name: r.name, Counts: r.counts.message(), Approximate: t.missed(r) > 0}
 }
 
-// sites returns the heaviest sites, or only the given one.
-func (w *window) sites(only string, limit int) (rows []*controlplanev1.TrafficRow) {
+// sites returns the heaviest of the selected sites.
+func (w *window) sites(filter siteFilter, limit int) (rows []*controlplanev1.TrafficRow) {
 	t := &w.sum.sites
-	if only == "" {
+	if filter == (siteFilter{}) {
 		rows = w.rows(t, limit)
-	} else if i := slices.IndexFunc(t.rows, func(r row) bool { return strings.EqualFold(r.name, only) }); i >= 0 {
-		rows = append(rows, t.message(&t.rows[i]))
+	} else {
+		for _, r := range t.heaviest() {
+			if len(rows) < limit && filter.matches(r.name) {
+				rows = append(rows, t.message(r))
+			}
+		}
 	}
 	banned := map[string]uint32{}
 	for id := range w.avoided {

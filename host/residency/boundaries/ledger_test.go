@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/alarm"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/residency/callerledger"
 	"github.com/dodona-project/dodona/host/service"
@@ -165,7 +166,7 @@ func TestOrdinaryOperationLeavesNoGap(t *testing.T) {
 		_, err := session.SweepFences(c.t.Context(), c.store)
 		c.must(err)
 		c.expectGaps("", "disconnected shop/cut-off uncounted x1 7220s")
-		c.equal(strings.Join(second.MissingAlarms(), ""), "")
+		c.equal(strings.Join(alarm.Texts(second.MissingAlarms()), ""), "")
 		cutOff.connect(second)
 		cutOff.send(queued)
 		runFor(10*time.Second, moves, next, cutOff)
@@ -221,7 +222,7 @@ func TestMissingCallerWithLooserRules(t *testing.T) {
 		stays.connect(host)
 		runFor(10*time.Second, stays)
 		time.Sleep(time.Second)
-		alarms := strings.Join(host.MissingAlarms(), "\n")
+		alarms := strings.Join(alarm.Texts(host.MissingAlarms()), "\n")
 		if !strings.HasPrefix(alarms, "caller orders in eu-west (shop/gone) is missing") || !strings.Contains(alarms, "dona caller forget") {
 			c.t.Errorf("alarms: %s", alarms)
 		}

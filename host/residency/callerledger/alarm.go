@@ -4,19 +4,26 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/alarm"
 	"github.com/dodona-project/dodona/internal/protocol/residency"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // maxLooserTexts limits the alarms, and the warnings of one service.
 const maxLooserTexts = 20
+
+// maxIDsInText limits the length of an alarm's command.
+const maxIDsInText = 10
 
 // A looserGroup has the missing callers of one service and region whose rules are looser than the
 // current ones.
 type looserGroup struct {
 	gap      residency.Gap
 	services map[string]bool // that they watched
+	ids      []string
 }
 
 func (l *Ledger) looserGroups() (groups []looserGroup, err error) {
@@ -40,8 +47,9 @@ func (l *Ledger) looserGroups() (groups []looserGroup, err error) {
 			groups[i].gap.Merge(gap)
 		} else {
 			at[key] = len(groups)
-			groups = append(groups, looserGroup{gap, map[string]bool{}})
+			groups = append(groups, looserGroup{gap: gap, services: map[string]bool{}})
 		}
+		groups[at[key]].ids = append(groups[at[key]].ids, c.id)
 		for _, w := range c.Watches {
 			groups[at[key]].services[w.Service] = true
 		}
@@ -69,21 +77,34 @@ func (g looserGroup) text() string {
 	if g.gap.Boundary != "" {
 		boundary = "boundary " + g.gap.Boundary
 	}
-	return fmt.Sprintf("%s is missing and has not confirmed the current rules, so its calls may leave %s: reconnect it, or stop it and run dona caller forget; it last reported at %s",
-		subject, boundary, time.UnixMilli(g.gap.FromMS).UTC().Format(time.RFC3339))
+	return fmt.Sprintf("%s is missing and has not confirmed the current rules, so its calls may leave %s; it last reported at %s; reconnect it, or stop it and run %s",
+		subject, boundary, time.UnixMilli(g.gap.FromMS).UTC().Format(time.RFC3339), g.command())
+}
+
+// command names the callers by ID, because a filter could also match some that have no alarm.
+func (g looserGroup) command() string {
+	if len(g.ids) > maxIDsInText {
+		return "dona caller list for the IDs to pass to dona caller forget"
+	}
+	return "dona caller forget " + strings.Join(slices.Sorted(slices.Values(g.ids)), " ")
+}
+
+func (g looserGroup) alarm() alarm.Alarm {
+	remedy := &alarm.Remedy{Kind: donav1.Alert_REMEDY_FORGET_CALLERS, Targets: g.ids[:min(len(g.ids), maxPageSize)]}
+	return alarm.Alarm{ID: g.gap.Caller + "/" + g.gap.CallerRegion, Text: g.text(), Remedy: remedy}
 }
 
 // MissingAlarms describes the missing callers, of all hosts, whose rules are looser than the current ones.
-func (t *Tracker) MissingAlarms() []string {
-	return t.looserTexts(func(looserGroup) bool { return true })
+func (t *Tracker) MissingAlarms() []alarm.Alarm {
+	return t.looserAlarms(func(looserGroup) bool { return true })
 }
 
 // MissingAlarmsOf is [Tracker.MissingAlarms] for the callers that watched a service.
 func (t *Tracker) MissingAlarmsOf(service string) []string {
-	return t.looserTexts(func(g looserGroup) bool { return g.services[service] })
+	return alarm.Texts(t.looserAlarms(func(g looserGroup) bool { return g.services[service] }))
 }
 
-func (t *Tracker) looserTexts(include func(looserGroup) bool) (texts []string) {
+func (t *Tracker) looserAlarms(include func(looserGroup) bool) (alarms []alarm.Alarm) {
 	if t == nil || t.looser.Load() == nil {
 		return nil
 	}
@@ -91,10 +112,10 @@ func (t *Tracker) looserTexts(include func(looserGroup) bool) (texts []string) {
 		if !include(g) {
 			continue
 		}
-		if len(texts) == maxLooserTexts {
-			return append(texts, "more callers are missing and have not confirmed the current rules: see dona caller list")
+		if len(alarms) == maxLooserTexts {
+			return append(alarms, alarm.Alarm{Text: "more callers are missing and have not confirmed the current rules: see dona caller list"})
 		}
-		texts = append(texts, g.text())
+		alarms = append(alarms, g.alarm())
 	}
-	return texts
+	return alarms
 }

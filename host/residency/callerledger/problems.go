@@ -101,7 +101,7 @@ func describe(table *regions.Table, c Client, place regions.Place) string {
 	}
 	switch place.Source {
 	case residency.Unknown:
-		return fmt.Sprintf("%s %s, %s: set its region, or add its network with dona region set", subject, declares, result)
+		return fmt.Sprintf("%s %s, %s: set its region, or add its network to a region; see dona region set --help", subject, declares, result)
 	case residency.Undefined:
 		return fmt.Sprintf("%s %s, %s: correct the name, or run dona region set %s", subject, declares, result, c.Region)
 	case residency.Conflict:

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/dodona-project/dodona/host/config"
+	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/internal/spec/backend"
 	"github.com/dodona-project/dodona/internal/text/secretfile"
 	"github.com/dodona-project/dodona/plugins"
@@ -20,7 +21,7 @@ func (m *Manager) SetConfigLoader(load func() (*config.Config, error)) { m.load 
 
 // ReloadChanged reloads the settings and the plugins whose settings changed.
 func (m *Manager) ReloadChanged(ctx context.Context) error {
-	changed, err := m.reconfigure()
+	changed, err := m.reconfigure(plugins.ID{Kind: plugins.KindStrategy, Name: service.DefaultStrategy})
 	if err != nil {
 		return err
 	}
@@ -29,11 +30,11 @@ func (m *Manager) ReloadChanged(ctx context.Context) error {
 
 // Reload reloads the settings, the named plugin, and any other whose settings changed.
 func (m *Manager) Reload(ctx context.Context, kind plugins.Kind, name string) error {
-	changed, err := m.reconfigure()
+	named := plugins.ID{Kind: kind, Name: name}
+	changed, err := m.reconfigure(named)
 	if err != nil {
 		return err
 	}
-	named := plugins.ID{Kind: kind, Name: name}
 	others := slices.DeleteFunc(changed, func(id plugins.ID) bool { return id == named })
 	done := make(chan error, 1)
 	go func() { // new settings must take effect even if the caller leaves
@@ -57,17 +58,19 @@ func (m *Manager) reloadEach(ctx context.Context, ids []plugins.ID) []error {
 	return errs
 }
 
-func (m *Manager) reconfigure() (changed []plugins.ID, err error) {
+// reconfigure reads the settings again. If they are invalid, its alarm advises a reload of retry,
+// because the reload of any plugin reads all settings.
+func (m *Manager) reconfigure(retry plugins.ID) (changed []plugins.ID, err error) {
 	m.reloading.Lock()
 	defer m.reloading.Unlock()
 	defer func() {
 		if err == nil {
 			m.o.Logger.Info("plugin settings reloaded", "changed", fmt.Sprint(changed))
-			m.o.Alarms.Clear("plugins/settings")
+			m.o.Alarms.Clear(settingsAlarm)
 			return
 		}
 		m.o.Logger.Error("invalid configuration; keeping the previous plugin settings", "error", err)
-		m.o.Alarms.Raise("plugins/settings", "the plugin settings could not be reloaded; fix the error in the host's log and reload again")
+		m.o.Alarms.RaiseAlarm(settingsAlarm, reloadAlarm(retry, "the plugin settings could not be reloaded; fix the error in the host's log"))
 		err = fmt.Errorf("keeping the previous plugin settings: %w", err)
 	}()
 	c := m.o.Config

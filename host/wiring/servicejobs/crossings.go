@@ -47,7 +47,7 @@ func (o Options) crossingAlarms(ctx context.Context) (texts []string, err error)
 		return err
 	})
 	for i := range texts {
-		texts[i] += "; see dona attest fetch --all"
+		texts[i] += "; for the signed records, run dona attest fetch --all --out audit"
 	}
 	return texts, err
 }

@@ -39,20 +39,10 @@ func (s Style) Members(members []*controlplanev1.Member, now time.Time) []string
 
 // PoolSummary describes a pool in one line. It omits the members if hasMembers is false, because
 // the host cannot list them.
-func PoolSummary(upstreams []*controlplanev1.UpstreamAvailability, members []*controlplanev1.Member, hasMembers bool) string {
-	var available, banned, total uint32
-	for _, u := range upstreams {
-		for _, state := range []string{"NEW", "AVAILABLE", "SUSPECT", "UNHEALTHY"} {
-			total += u.GetByState()[state]
-		}
-		if u.GetEnabled() {
-			available += u.GetByState()["AVAILABLE"]
-			banned += u.GetBanned()
-		}
-	}
-	parts := []string{fmt.Sprintf("%d of %d proxies available", available, total)}
-	if banned > 0 {
-		parts = append(parts, fmt.Sprintf("%d of them banned at a site", banned))
+func PoolSummary(pool *controlplanev1.GetAvailabilityResponse, members []*controlplanev1.Member, hasMembers bool) string {
+	parts := availableProxies(pool.GetCounts())
+	if len(parts) == 0 {
+		parts = []string{count(len(pool.GetUpstreams()), "upstream")}
 	}
 	if hasMembers {
 		parts = append(parts, runningMembers(members, controlplanev1.Member_KIND_GATEWAY, "gateways"),

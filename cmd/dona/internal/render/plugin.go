@@ -78,8 +78,11 @@ func (s Style) Plugin(p *donav1.PluginStatus, troubles []*donav1.PluginLogLine) 
 		out = append(out, fmt.Sprintf("%-11s %s", row[0], row[1]))
 	}
 	if n := p.GetFailedCalls(); n > 0 {
+		out = append(out, fmt.Sprintf("%-11s %d", "failures", n))
+	}
+	if p.GetLastError() != "" {
 		at := time.Unix(p.GetLastErrorUnix(), 0).Format(time.DateTime)
-		out = append(out, fmt.Sprintf("%-11s %d", "failures", n), fmt.Sprintf("%-11s %s %s", "last error", at, Clean(p.GetLastError())))
+		out = append(out, fmt.Sprintf("%-11s %s %s", "last error", at, Clean(p.GetLastError())))
 	}
 	if len(troubles) > 0 {
 		out = append(out, "", "recent errors")

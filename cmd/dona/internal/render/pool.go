@@ -23,7 +23,8 @@ func (s Style) Proxies(proxies []*controlplanev1.ProxyStatus) []string {
 			return ""
 		}
 		p := proxies[row-1]
-		if len(p.GetAvoided()) > 0 && p.GetState() == controlplanev1.ProxyStatus_STATE_AVAILABLE {
+		limited := len(p.GetAvoided()) > 0 || unusedReason(p.GetUse()) != ""
+		if limited && p.GetState() == controlplanev1.ProxyStatus_STATE_AVAILABLE {
 			return yellow
 		}
 		return proxyColor(p.GetState())
@@ -33,6 +34,9 @@ func (s Style) Proxies(proxies []*controlplanev1.ProxyStatus) []string {
 		x, problem := p.GetProxy(), Clean(p.GetLastError())
 		if problem != "" && p.GetSourceLine() > 0 && p.GetState() != controlplanev1.ProxyStatus_STATE_EXPIRED {
 			problem += fmt.Sprintf(" (line %d)", p.GetSourceLine())
+		}
+		if reason := unusedReason(p.GetUse()); reason != "" {
+			problem = strings.TrimSuffix("not used: "+reason+"; "+problem, "; ")
 		}
 		problem = withAvoidances(problem, p.GetAvoided())
 		t.add(Clean(x.GetProxyId()), Clean(x.GetUpstream()), Clean(proxyURL(x, nil)), ProxyState(p.GetState()), dash(p.GetOwnerWorkerId()),
@@ -153,6 +157,10 @@ func (s Style) Availability(upstreams []*controlplanev1.UpstreamAvailability) []
 		for _, site := range slices.Sorted(maps.Keys(u.GetDeniedBySite())) {
 			state += fmt.Sprintf(", %d not used for %s", u.DeniedBySite[site], Clean(site))
 		}
+		unused, reasons := unusedProxies(u.GetCounts())
+		if unused > 0 {
+			sources = append(sources, Clean(u.GetUpstream())+": healthy but not available: "+strings.Join(reasons, ", "))
+		}
 		sources = append(sources, Source(u)...)
 		sources = append(sources, bannedLines(u)...)
 		for _, alarm := range u.GetAlarms() {
@@ -163,7 +171,11 @@ func (s Style) Availability(upstreams []*controlplanev1.UpstreamAvailability) []
 		}
 		row := []string{Clean(u.GetUpstream()), state}
 		for _, state := range poolStates {
-			row = append(row, strconv.FormatUint(uint64(u.GetByState()[ProxyState(state)]), 10))
+			n := u.GetByState()[ProxyState(state)]
+			if state == controlplanev1.ProxyStatus_STATE_AVAILABLE {
+				n -= min(n, unused)
+			}
+			row = append(row, strconv.FormatUint(uint64(n), 10))
 		}
 		t.add(append(row, strconv.FormatUint(uint64(u.GetUnownedAvailable()), 10))...)
 	}

@@ -1,7 +1,7 @@
 // Why, where and until when gateways avoid a proxy.
 import { useState } from "preact/hooks";
 import type { Avoidance } from "../api.gen";
-import { Badge, ShowAll } from "../components/layout";
+import { ShowAll } from "../components/layout";
 import { clock, day, printable } from "../format";
 
 const shownAtFirst = 3;
@@ -30,17 +30,6 @@ function describe(a: Avoidance) {
   const success = a.kind === "KIND_URL_CHECK" ? "until it passes" : "until a check or trial request succeeds";
   const end = a.until ? until(a.until) : success;
   return printable(`${what ?? "Avoided"} ${end}${a.reason ? `: ${a.reason}` : ""}`);
-}
-
-/** The state of an available proxy that some requests avoid. */
-export function AvoidedBadge({
-  proxy: { avoided = [], denied_routings, denied_sites },
-}: {
-  proxy: { avoided?: Avoidance[]; denied_routings?: string[]; denied_sites?: string[] };
-}) {
-  if (avoided.some(({ kind }) => kind === "KIND_BAN")) return <Badge tone="warn">Banned</Badge>;
-  if (denied_sites && !denied_routings) return <Badge tone="warn">Not used for {denied_sites.join(", ")}</Badge>;
-  return <Badge tone="warn">{denied_routings ? `Excluded from ${denied_routings.join(", ")}` : "Avoided"}</Badge>;
 }
 
 export function Avoidances({ avoided = [] }: { avoided?: Avoidance[] }) {

@@ -1,12 +1,14 @@
 import { call } from "../api";
 import type { Member, MemberKind, WorkerStatus } from "../api.gen";
 import { Ago, Badge, Card, Empty, Loaded, Notice, Stat, type Tone } from "../components/layout";
-import { Table } from "../components/table";
+import { type Column, Table } from "../components/table";
 import { count, label, printable } from "../format";
 import { type Query, usePolling } from "../query";
+import { forgetMembers } from "./alarm-remedies";
 
 type Row = Member & { worker?: WorkerStatus };
 
+const maxNotices = 5;
 const tones: Record<string, Tone> = { STATE_RUNNING: "good", STATE_SILENT: "warn", STATE_MISSING: "bad" };
 
 async function listMembers(): Promise<Row[]> {
@@ -39,17 +41,37 @@ function State({ row: { state, worker } }: { row: Row }) {
   return <Badge tone={tones[state ?? ""] ?? "neutral"}>{label(state)}</Badge>;
 }
 
+const actionColumn: Column<Row> = [
+  "Action",
+  ({ id = "", can_forget }) =>
+    can_forget && (
+      <button type="button" onClick={() => forgetMembers([id])}>
+        Forget
+      </button>
+    ),
+  "end",
+];
+
 export function Members({ query }: { query: Query<Row[]> }) {
   const isMissing = (m: Row) => m.state === "STATE_MISSING";
   const rows = query.data?.toSorted((a, b) => Number(isMissing(b)) - Number(isMissing(a)));
   return (
     <>
-      {rows?.some(isMissing) && (
-        <Notice tone="bad">
-          A missing gateway or checker has disappeared without shutting down. Restart it, or clear its alarm with{" "}
-          <code>dona pool forget</code>
-        </Notice>
-      )}
+      {rows
+        ?.filter(isMissing)
+        .slice(0, maxNotices)
+        .map((m) => (
+          <Notice key={`${m.kind} ${m.id}`} tone="bad">
+            <strong>{m.id}</strong> has disappeared without shutting down. Restart it, or{" "}
+            {m.can_forget ? (
+              "forget it below."
+            ) : (
+              <>
+                have an admin run <code>dona pool forget {m.id}</code>
+              </>
+            )}
+          </Notice>
+        ))}
       <Card title="Gateways and checkers">
         <Loaded query={query}>
           {() => (
@@ -77,6 +99,7 @@ export function Members({ query }: { query: Query<Row[]> }) {
                 ["Owned proxies", ({ worker }) => worker && count(worker.owned_proxies), "number"],
                 ["Draining", ({ worker }) => worker && count(worker.draining_proxies), "number"],
                 ["Snapshot", ({ worker }) => worker?.acknowledged_version, "number"],
+                ...(rows?.some((m) => m.can_forget) ? [actionColumn] : []),
               ]}
             />
           )}

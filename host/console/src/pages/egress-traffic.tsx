@@ -2,12 +2,12 @@ import type { ComponentChildren } from "preact";
 import type { GetTrafficResponse, SiteRefusal, TrafficCounts, TrafficRow } from "../api.gen";
 import { Search, Select } from "../components/inputs";
 import { Badge, Card, Empty, Loaded, Notice, Page, Stat, type Tone } from "../components/layout";
-import { Table } from "../components/table";
-import { bytes, count, errorRate, millis, none, num, percent, plural, printable } from "../format";
+import { type Column, Table } from "../components/table";
+import { bytes, count, errorRate, millis, type Numeric, none, num, percent, plural, printable } from "../format";
 import { useQuery } from "../query";
 import { useParam } from "../router";
 import { banScope, until } from "./egress-avoided";
-import { failureRate, meanLatency, TrafficCharts, transferred } from "./egress-charts";
+import { meanLatency, TrafficCharts, transferred } from "./egress-charts";
 import { EgressTabs } from "./egress-tabs";
 
 const maxRows = 100;
@@ -34,6 +34,46 @@ function Share({ value, tone }: { value: number | null; tone: Tone }) {
 /** Marks a count that may be too low, because the host's table was full. */
 const atLeast = (approximate: boolean | undefined, text: string) => (approximate ? `≥ ${text}` : text);
 
+const placeholders: Record<string, string> = {
+  "(other)": "All that are not listed",
+  "(hidden)": "This host stores no names",
+};
+
+/** The first column, which explains the names that stand for no single upstream, site or client. */
+function nameColumn(noun: string, meanings: Record<string, string>): Column<TrafficRow> {
+  const notes = new Map(Object.entries({ ...placeholders, ...meanings }));
+  const cell = ({ name = "", banned_proxies: banned }: TrafficRow) => (
+    <>
+      <strong>{printable(name)}</strong>
+      {notes.has(name) && <p class="note">{notes.get(name)}</p>}
+      {banned && <p class="note">Bans {count(banned)} of the proxies now</p>}
+    </>
+  );
+  return [noun, cell, undefined, (r) => r.name ?? ""];
+}
+
+type Measure = (counts: TrafficCounts) => Numeric;
+const measure = (r: TrafficRow, of: Measure) => num(of(r.counts ?? {}));
+const rate = (r: TrafficRow, part: Measure, whole: Measure) =>
+  measure(r, whole) ? (100 * measure(r, part)) / measure(r, whole) : null;
+const attempts: Measure = (c) => c.attempts;
+const requests: Measure = (c) => c.requests;
+
+function countColumn(name: string, of: Measure, format: (value: number) => string = count): Column<TrafficRow> {
+  return [name, (r) => atLeast(r.approximate, format(measure(r, of))), "number", (r) => measure(r, of)];
+}
+
+function rateColumn(name: string, part: Measure, whole: Measure): Column<TrafficRow> {
+  return [name, (r) => errorRate(measure(r, part), measure(r, whole)), "number", (r) => rate(r, part, whole) ?? -1];
+}
+
+const latencyColumn: Column<TrafficRow> = [
+  "Mean latency",
+  (r) => latency(r.counts),
+  "number",
+  (r) => meanLatency(r.counts) ?? -1,
+];
+
 function Refusals({ traffic, site }: { traffic: GetTrafficResponse; site: string }) {
   const more = traffic.more_refusals ? ` ${count(traffic.more_refusals)} more are not shown; filter by site.` : "";
   const proxy = (r: SiteRefusal) => (
@@ -55,16 +95,22 @@ function Refusals({ traffic, site }: { traffic: GetTrafficResponse; site: string
     >
       <Table
         rows={traffic.refusals}
+        sortedBy="Now"
         id={(r) => `${r.site} ${r.proxy_id}`}
-        empty={<Empty title={site ? "This site has refused no proxy" : "No site has refused a proxy"} />}
+        empty={<Empty title={site ? "No matching site has refused a proxy" : "No site has refused a proxy"} />}
         columns={[
-          ["Site", (r) => <strong>{printable(r.site)}</strong>],
+          ["Site", (r) => <strong>{printable(r.site)}</strong>, undefined, (r) => r.site ?? ""],
           ["Proxy", proxy],
-          ["Upstream", (r) => r.upstream],
-          ["Now", now],
+          ["Upstream", (r) => r.upstream, undefined, (r) => r.upstream ?? ""],
+          ["Now", now, undefined, (r) => Number(Boolean(r.ban))],
           ["Latest reason", (r) => printable(r.reason)],
-          ["Attempts", (r) => atLeast(r.approximate, count(r.failed_attempts)), "number"],
-          ["Bans", (r) => atLeast(r.approximate, count(r.bans)), "number"],
+          [
+            "Refused or failed",
+            (r) => atLeast(r.approximate, count(r.failed_attempts)),
+            "number",
+            (r) => num(r.failed_attempts),
+          ],
+          ["Bans", (r) => atLeast(r.approximate, count(r.bans)), "number", (r) => num(r.bans)],
         ]}
       />
     </Card>
@@ -72,55 +118,69 @@ function Refusals({ traffic, site }: { traffic: GetTrafficResponse; site: string
 }
 
 function Vendors({ rows }: { rows?: TrafficRow[] }) {
+  const unsuccessful = (r: TrafficRow) => rate(r, (c) => num(c.refused_attempts) + num(c.failed_attempts), attempts);
   return (
-    <Card title="Which vendor fails" note="A request makes one attempt for each proxy that it tries.">
+    <Card
+      title="Which vendor fails"
+      note="A request makes one attempt for each proxy that it tries. Percentages are of the attempts."
+    >
       <Table
-        rows={rows?.toSorted((a, b) => (failureRate(b.counts) ?? -1) - (failureRate(a.counts) ?? -1))}
+        rows={rows}
+        sortedBy="Refused or failed"
         id={(r) => r.name}
         empty={<Empty title="No upstream was used" />}
         columns={[
-          ["Upstream", (r) => <strong>{printable(r.name)}</strong>],
-          ["Failed attempts", (r) => <Share value={failureRate(r.counts)} tone="bad" />],
-          ["Refused attempts", (r) => errorRate(r.counts?.refused_attempts, r.counts?.attempts), "number"],
-          ["Attempts", (r) => count(r.counts?.attempts), "number"],
-          ["Bans", (r) => count(r.counts?.bans), "number"],
-          ["Requests", (r) => count(r.counts?.requests), "number"],
-          ["Bytes", (r) => bytes(transferred(r.counts)), "number"],
-          ["Mean latency", (r) => latency(r.counts), "number"],
+          nameColumn("Upstream", {
+            "(none)": "Requests that used no proxy",
+            "(unknown)": "Proxies that have been deleted",
+          }),
+          [
+            "Refused or failed",
+            (r) => <Share value={unsuccessful(r)} tone="bad" />,
+            undefined,
+            (r) => unsuccessful(r) ?? -1,
+          ],
+          rateColumn("Refused by a site", (c) => c.refused_attempts, attempts),
+          rateColumn("Failed", (c) => c.failed_attempts, attempts),
+          countColumn("Attempts", attempts),
+          countColumn("Bans", (c) => c.bans),
+          countColumn("Requests", requests),
+          countColumn("Bytes", transferred, bytes),
+          latencyColumn,
         ]}
       />
     </Card>
   );
 }
 
-type UsageProps = { title: string; note: ComponentChildren; noun: string; rows?: TrafficRow[]; total?: TrafficCounts };
+type UsageProps = {
+  title: string;
+  note: ComponentChildren;
+  noun: string;
+  meanings: Record<string, string>;
+  rows?: TrafficRow[];
+  total?: TrafficCounts;
+};
 
-function Usage({ title, note, noun, rows, total }: UsageProps) {
-  const share = (r: TrafficRow) => (transferred(total) ? (100 * transferred(r.counts)) / transferred(total) : null);
+function Usage({ title, note, noun, meanings, rows, total }: UsageProps) {
+  const share = (r: TrafficRow) => rate(r, transferred, () => transferred(total));
   return (
     <Card title={title} note={note}>
       <Table
         rows={rows}
+        sortedBy="Requests"
         id={(r) => r.name}
         empty={<Empty title={`No matching ${noun.toLowerCase()}`} />}
         columns={[
-          [
-            noun,
-            (r) => (
-              <>
-                <strong>{printable(r.name)}</strong>
-                {r.banned_proxies && <p class="note">Bans {count(r.banned_proxies)} of the proxies now</p>}
-              </>
-            ),
-          ],
+          nameColumn(noun, meanings),
           ["Share of bytes", (r) => <Share value={share(r)} tone="info" />],
-          ["Bytes", (r) => atLeast(r.approximate, bytes(transferred(r.counts))), "number"],
-          ["Requests", (r) => atLeast(r.approximate, count(r.counts?.requests)), "number"],
-          ["Rejected", (r) => errorRate(r.counts?.rejected_requests, r.counts?.requests), "number"],
-          ["Refused", (r) => errorRate(r.counts?.refused_requests, r.counts?.requests), "number"],
-          ["Failed", (r) => errorRate(r.counts?.failed_requests, r.counts?.requests), "number"],
-          ["Bans", (r) => count(r.counts?.bans), "number"],
-          ["Mean latency", (r) => latency(r.counts), "number"],
+          countColumn("Bytes", transferred, bytes),
+          countColumn("Requests", requests),
+          rateColumn("Rejected", (c) => c.rejected_requests, requests),
+          rateColumn("Refused", (c) => c.refused_requests, requests),
+          rateColumn("Failed", (c) => c.failed_requests, requests),
+          countColumn("Bans", (c) => c.bans),
+          latencyColumn,
         ]}
       />
     </Card>
@@ -136,7 +196,7 @@ function Report({ traffic, site }: { traffic: GetTrafficResponse; site: string }
     <>
       <div class="stats">
         <Stat name="Requests" value={count(total.requests)} note={plural(total.attempts, "attempt")} />
-        {unserved("Rejected", total.rejected_requests, "client errors")}
+        {unserved("Rejected", total.rejected_requests, "by a client's mistake")}
         {unserved("Refused", total.refused_requests, "by the site")}
         {unserved("Failed", total.failed_requests, "in the pool")}
         <Stat name="Bans" value={count(total.bans)} note="Issued in this period" />
@@ -171,8 +231,16 @@ function Report({ traffic, site }: { traffic: GetTrafficResponse; site: string }
         noun="Client"
         rows={traffic.clients}
         total={total}
+        meanings={{ "(none)": "Requests without a valid login", "(unknown)": "Their gateway reports no clients" }}
       />
-      <Usage title="Sites" note="The busiest host names." noun="Site" rows={traffic.sites} total={total} />
+      <Usage
+        title="Sites"
+        note="The busiest host names."
+        noun="Site"
+        rows={traffic.sites}
+        total={total}
+        meanings={{ "(none)": "Ban reports, and requests without a valid login or target" }}
+      />
     </>
   );
 }
@@ -181,14 +249,14 @@ export function Traffic() {
   const [period, setPeriod] = useParam("period");
   const [site, setSite] = useParam("site");
   const window = period === "day" ? "WINDOW_DAY" : "WINDOW_HOUR";
-  const query = useQuery("GetTraffic", { window, site, limit: maxRows }, pollMs);
+  const query = useQuery("GetTraffic", { window, query: site, limit: maxRows }, pollMs);
   return (
     <Page
       title="Egress"
       note="Requests through all gateways, counted when they end."
       actions={
         <>
-          <Search name="Exact site name" value={site} onChange={setSite} />
+          <Search name="Filter sites" value={site} onChange={setSite} />
           <Select
             name="Period"
             value={period}
@@ -203,7 +271,7 @@ export function Traffic() {
     >
       <EgressTabs current="Traffic" />
       {site && (
-        <Notice tone="info">{`The refusals and sites are limited to ${site}. The rest covers all sites.`}</Notice>
+        <Notice tone="info">{`The refusals and sites are limited to the host names that match ${site}. The rest covers all sites.`}</Notice>
       )}
       <Loaded query={query}>{(traffic) => <Report traffic={traffic} site={site} />}</Loaded>
     </Page>

@@ -1,56 +1,17 @@
-import type { UpstreamAvailability } from "../api.gen";
+import type { ProxyStatusUse, UpstreamAvailability } from "../api.gen";
 import { showDialog } from "../components/dialog";
 import { Search, Select } from "../components/inputs";
-import { Ago, Badge, Card, Empty, Loaded, Notice, Page, Stat, type Tone } from "../components/layout";
+import { Ago, Badge, Card, Empty, Loaded, Notice, Page, Stat } from "../components/layout";
 import { Pager, pageSize, Table } from "../components/table";
-import { count, label, num, plural, printable, sum } from "../format";
+import { count, plural, printable, sum } from "../format";
 import { usePagedQuery, useQuery } from "../query";
 import { useParam } from "../router";
-import { Avoidances, AvoidedBadge } from "./egress-avoided";
+import { Avoidances } from "./egress-avoided";
 import { MemberStat, Members, useMembers } from "./egress-members";
 import { EgressTabs } from "./egress-tabs";
+import { AvailableStat, UseBadge, UseBar, uses } from "./egress-use";
 
-const tones: Record<string, Tone> = {
-  AVAILABLE: "good",
-  NEW: "info",
-  SUSPECT: "warn",
-  UNHEALTHY: "bad",
-  EXTRACTED: "neutral",
-  EXPIRED: "neutral",
-  DISABLED: "neutral",
-};
 const pollMs = 5000;
-
-/** A banned proxy has the state AVAILABLE, but is shown apart. */
-const { AVAILABLE, ...otherTones } = tones;
-const barTones = { AVAILABLE, BANNED: "warn", ...otherTones } as Record<string, Tone>;
-
-function States({ upstream: { by_state, banned = 0 } }: { upstream: UpstreamAvailability }) {
-  const counts: Record<string, number> = {
-    ...by_state,
-    AVAILABLE: Math.max(num(by_state?.AVAILABLE) - banned, 0),
-    BANNED: banned,
-  };
-  const present = Object.keys(barTones).filter((state) => counts[state]);
-  if (!present.length) return <span class="muted">No proxies</span>;
-  return (
-    <div class="split">
-      <div class="bar">
-        {present.map((state) => (
-          <i key={state} class={barTones[state]} style={{ flexGrow: String(counts[state]) }} />
-        ))}
-      </div>
-      <div class="legend">
-        {present.map((state) => (
-          <span key={state}>
-            <i class={barTones[state]} />
-            {label(state)} <b>{count(counts[state])}</b>
-          </span>
-        ))}
-      </div>
-    </div>
-  );
-}
 
 function UpstreamState({ upstream }: { upstream: UpstreamAvailability }) {
   if (!upstream.enabled) return <Badge tone="neutral">Disabled</Badge>;
@@ -82,7 +43,7 @@ function Upstreams({ rows }: { rows?: UpstreamAvailability[] }) {
           ),
         ],
         ["State", (u) => <UpstreamState upstream={u} />],
-        ["Proxies", (u) => <States upstream={u} />, "wide"],
+        ["Proxies", (u) => <UseBar counts={u.counts} />, "wide"],
         ["Source read", (u) => u.source?.read_at && <Ago ms={Date.parse(u.source.read_at)} />],
         ["Accepted", (u) => u.source && count(u.source.accepted), "number"],
         [
@@ -104,10 +65,11 @@ function Proxies({ upstreams }: { upstreams: UpstreamAvailability[] }) {
   const [query, setQuery] = useParam("q");
   const [upstream, setUpstream] = useParam("upstream");
   const [state, setState] = useParam("state");
-  const page = usePagedQuery("ListProxies", { query, upstream, state }, pageSize, pollMs);
+  const use = Object.hasOwn(uses, state) ? (`USE_${state}` as ProxyStatusUse) : undefined;
+  const page = usePagedQuery("ListProxies", { query, upstream, use }, pageSize, pollMs);
   // The host counts matches only for a search.
   const listed = upstreams.filter((u) => !upstream || u.upstream === upstream);
-  const total = query || state ? page.data?.total : sum(listed.flatMap((u) => Object.values(u.by_state ?? {})));
+  const total = query || use ? page.data?.total : sum(listed.flatMap((u) => Object.values(u.by_state ?? {})));
   return (
     <Card
       title="Proxies"
@@ -123,7 +85,7 @@ function Proxies({ upstreams }: { upstreams: UpstreamAvailability[] }) {
             name="State"
             value={state}
             onChange={setState}
-            options={[["", "All states"], ...Object.keys(tones).map((name) => [name, label(name)])]}
+            options={[["", "All states"], ...Object.entries(uses).map(([key, [name]]) => [key, name])]}
           />
           <Search name="Filter proxies" value={query} onChange={setQuery} />
         </>
@@ -152,11 +114,7 @@ function Proxies({ upstreams }: { upstreams: UpstreamAvailability[] }) {
                 "State",
                 (p) => (
                   <>
-                    {p.state === "STATE_AVAILABLE" && (p.avoided || p.denied_routings) ? (
-                      <AvoidedBadge proxy={p} />
-                    ) : (
-                      <Badge tone={tones[p.state?.replace("STATE_", "") ?? ""] ?? "neutral"}>{label(p.state)}</Badge>
-                    )}
+                    <UseBadge proxy={p} />
                     <Avoidances avoided={p.avoided} />
                   </>
                 ),
@@ -189,15 +147,15 @@ function Proxies({ upstreams }: { upstreams: UpstreamAvailability[] }) {
 function warnings(u: UpstreamAvailability): string[] {
   const excluded = Object.entries(u.excluded ?? {}).map(
     ([routing, n]) =>
-      `${count(n)} of ${count(u.by_state?.AVAILABLE)} available proxies excluded from routing ${routing} by its URL check`,
+      `${count(n)} of ${count(u.by_state?.AVAILABLE)} healthy proxies excluded from routing ${routing} by its URL check`,
   );
   const denied = Object.entries(u.denied_by_site ?? {}).map(
     ([site, n]) =>
-      `${count(n)} of ${count(u.by_state?.AVAILABLE)} available proxies not used for ${printable(site)}, whose URL check fails`,
+      `${count(n)} of ${count(u.by_state?.AVAILABLE)} healthy proxies not used for ${printable(site)}, whose URL check fails`,
   );
   const sites = Object.entries(u.banned_by_site ?? {}).sort(([, a], [, b]) => b - a);
   const bySite = sites.map(([site, n]) => `${printable(site)} (${count(n)})`).join(", ");
-  const banned = `${count(u.banned)} of ${count(u.by_state?.AVAILABLE)} available proxies banned${bySite && ` by ${bySite}`}`;
+  const banned = `${count(u.banned)} of ${count(u.by_state?.AVAILABLE)} healthy proxies banned${bySite && ` by ${bySite}`}`;
   return [...(u.banned ? [banned] : []), ...excluded, ...denied, ...(u.alarms ?? [])];
 }
 
@@ -205,10 +163,7 @@ export function Egress() {
   const pool = useQuery("GetAvailability", {}, pollMs);
   const members = useMembers(true);
   const upstreams = pool.data?.upstreams ?? [];
-  const banned = sum(upstreams.map((u) => u.banned));
-  const availableNote = upstreams.some((u) => u.excluded) ? "Some are excluded from a routing" : "Ready for traffic";
-  const inState = (...states: string[]) =>
-    pool.data && count(sum(upstreams.flatMap((u) => states.map((state) => u.by_state?.[state]))));
+  const counts = pool.data?.counts;
   const heading = { title: "Egress", note: "Proxy pools and the gateways that use them." };
   if (pool.data && !upstreams.length) {
     return (
@@ -224,17 +179,8 @@ export function Egress() {
     <Page {...heading}>
       <EgressTabs current="Pool" />
       <div class="stats">
-        <Stat
-          name="Proxies"
-          value={inState(...Object.keys(tones))}
-          note={`In ${plural(upstreams.length, "upstream")}`}
-        />
-        <Stat
-          name="Available"
-          value={inState("AVAILABLE")}
-          note={banned ? `${count(banned)} of them banned at a site` : availableNote}
-        />
-        <Stat name="Failing" value={inState("SUSPECT", "UNHEALTHY")} note="Suspect or unhealthy" />
+        <AvailableStat name="Available proxies" counts={counts} />
+        <Stat name="Failing" value={counts && count(counts.failing)} note="Suspect or unhealthy" />
         <MemberStat members={members.data} kind="KIND_GATEWAY" />
         <MemberStat members={members.data} kind="KIND_CHECKER" />
       </div>

@@ -1,21 +1,18 @@
 import { Card, Stat } from "../components/layout";
-import { count, errorRate, sum } from "../format";
+import { count, errorRate } from "../format";
 import { useQuery } from "../query";
 import { MemberStat, useMembers } from "./egress-members";
+import { AvailableStat } from "./egress-use";
 
 const pollMs = 10_000;
 
 /** Shows nothing unless a pool is configured. */
 export function PoolSummary() {
-  const upstreams = useQuery("GetAvailability", {}, pollMs).data?.upstreams ?? [];
+  const pool = useQuery("GetAvailability", {}, pollMs).data;
+  const upstreams = pool?.upstreams ?? [];
   const members = useMembers(upstreams.length > 0);
   const traffic = useQuery("GetTraffic", upstreams.length ? { limit: 1 } : null, pollMs).data;
   if (!upstreams.length) return null;
-  const enabled = upstreams.filter((u) => u.enabled);
-  const available = sum(enabled.map((u) => u.by_state?.AVAILABLE));
-  const banned = sum(enabled.map((u) => u.banned));
-  const states = ["NEW", "AVAILABLE", "SUSPECT", "UNHEALTHY"];
-  const total = sum(upstreams.flatMap((u) => states.map((state) => u.by_state?.[state])));
   const counts = traffic?.total ?? {};
   const unserved = {
     rejected: counts.rejected_requests,
@@ -28,12 +25,7 @@ export function PoolSummary() {
   return (
     <Card title="Proxy pool" actions={<a href="#/egress">Show the pool</a>}>
       <div class="stats inset">
-        <Stat
-          name="Available proxies"
-          value={`${count(available)} of ${count(total)}`}
-          note={banned ? `${count(banned)} of them banned at a site` : "In enabled upstreams"}
-          tone={available ? undefined : "bad"}
-        />
+        <AvailableStat name="Available proxies" counts={pool?.counts} />
         <MemberStat members={members.data} kind="KIND_GATEWAY" />
         <MemberStat members={members.data} kind="KIND_CHECKER" />
         {traffic && (

@@ -1,11 +1,10 @@
-import { call } from "../api";
 import type { PluginStatus } from "../api.gen";
-import { confirmAction, showDialog } from "../components/dialog";
+import { showDialog } from "../components/dialog";
 import { Ago, Badge, Card, Empty, Loaded, Page, type Tone } from "../components/layout";
 import { Table } from "../components/table";
 import { clock, label, num, plural } from "../format";
 import { useQuery } from "../query";
-import { usePermissions } from "../session";
+import { reloadPlugin } from "./alarm-remedies";
 
 const tones: Record<string, Tone> = {
   ready: "good",
@@ -44,24 +43,18 @@ function Logs({ plugin: { kind, name } }: { plugin: PluginStatus }) {
 }
 
 function Actions({ plugin }: { plugin: PluginStatus }) {
-  const reload = () =>
-    confirmAction({
-      title: `Reload ${fullName(plugin)}?`,
-      verb: "Reload",
-      effect: "This host starts a new plugin process and switches to it once it passes its startup checks.",
-      async run() {
-        const after = await call("ReloadPlugin", { kind: plugin.kind, name: plugin.name });
-        return `${fullName(plugin)} is ${after.state}`;
-      },
-    });
   return (
     <span class="actions">
-      <button type="button" onClick={() => showDialog(`Logs of ${fullName(plugin)}`, <Logs plugin={plugin} />)}>
-        Logs
-      </button>
-      <button type="button" onClick={reload}>
-        Reload
-      </button>
+      {plugin.can_read_logs && (
+        <button type="button" onClick={() => showDialog(`Logs of ${fullName(plugin)}`, <Logs plugin={plugin} />)}>
+          Logs
+        </button>
+      )}
+      {plugin.can_reload && (
+        <button type="button" onClick={() => reloadPlugin(fullName(plugin))}>
+          Reload
+        </button>
+      )}
     </span>
   );
 }
@@ -81,7 +74,6 @@ function LastError({ plugin: p }: { plugin: PluginStatus }) {
 }
 
 function PluginTable({ rows, host }: { rows: PluginStatus[]; host?: string }) {
-  const { admin } = usePermissions();
   const hostColumn: [string, (p: PluginStatus) => string | undefined] = ["Host", (p) => p.host_id ?? host];
   return (
     <Table
@@ -89,7 +81,7 @@ function PluginTable({ rows, host }: { rows: PluginStatus[]; host?: string }) {
       id={(p) => `${fullName(p)}@${p.host_id}`}
       empty={
         <Empty title="No plugins installed">
-          Add one with <code>dona plugin install</code>
+          To add one, see <code>dona plugin install --help</code>
         </Empty>
       }
       columns={[
@@ -108,12 +100,12 @@ function PluginTable({ rows, host }: { rows: PluginStatus[]; host?: string }) {
           (p) => (
             <>
               <Badge tone={tones[p.state ?? ""] ?? "neutral"}>{label(p.state)}</Badge>{" "}
-              <span class="note">{p.reason}</span>
+              {p.reason !== p.last_error && <span class="note">{p.reason}</span>}
             </>
           ),
         ],
         ["Last error", (p) => p.last_error && <LastError plugin={p} />, "wide"],
-        ["Actions", (p) => admin && !p.host_id && <Actions plugin={p} />, "end"],
+        ["Actions", (p) => (p.can_read_logs || p.can_reload) && <Actions plugin={p} />, "end"],
       ]}
     />
   );

@@ -1,11 +1,10 @@
-import { call } from "../api";
 import type { MissingCaller } from "../api.gen";
-import { confirmAction } from "../components/dialog";
 import { Ago, Badge, Card, Notice } from "../components/layout";
 import { Pager, pageSize, Table } from "../components/table";
 import { num, plural, printable, sum } from "../format";
 import { usePagedQuery } from "../query";
 import { usePermissions } from "../session";
+import { forgetCallers } from "./alarm-remedies";
 
 const placeOf = (caller: MissingCaller) => printable(caller.pod ?? caller.machine ?? caller.address);
 
@@ -15,25 +14,14 @@ function Gap({ caller: { risk, boundary } }: { caller: MissingCaller }) {
   return <Badge tone="warn">{`Calls may leave ${boundary ?? "a boundary"}${how}`}</Badge>;
 }
 
-/** Names the callers by ID, so that one which goes missing meanwhile is not forgotten unseen. */
 function forget(callers: MissingCaller[]) {
   const total = sum(callers.map((caller) => caller.count ?? 1));
   const [first] = callers;
-  confirmAction({
-    title: total === 1 && first ? `Forget the caller on ${placeOf(first)}?` : `Forget ${plural(total, "caller")}?`,
-    effect:
-      "Do this only for callers that have stopped: Dodona cannot confirm that. Their gaps end now, and stay in the record. The auditor's page shows who forgot them, and why.",
-    verb: "Forget",
-    danger: true,
-    askReason: true,
-    async run(reason) {
-      await call("ForgetCallers", { ids: callers.map((caller) => caller.id ?? ""), reason }).catch((error) => {
-        if (error.code !== "not_found") throw error;
-        throw new Error("A caller has returned or ended meanwhile, so none was forgotten. Check the list again.");
-      });
-      return `Forgot ${plural(total, "caller")}`;
-    },
-  });
+  const title = total === 1 && first ? `Forget the caller on ${placeOf(first)}?` : `Forget ${plural(total, "caller")}?`;
+  forgetCallers(
+    callers.map((caller) => caller.id ?? ""),
+    title,
+  );
 }
 
 export function MissingCallers() {

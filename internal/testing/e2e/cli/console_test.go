@@ -58,6 +58,14 @@ func TestConsoleEgress(t *testing.T) {
 	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/egress.test.js"`))
 }
 
+// TestConsoleAlarms clears alarms in the console of one of two hosts on Redis.
+func TestConsoleAlarms(t *testing.T) {
+	s := consoleSandbox(t)
+	s.setenv("TEST_REDIS="+s.startRedis().Address, "TEST_PLUGIN="+systest.Build(t, "internal/testing/e2e/cli/testdata/fragile"),
+		"TEST_OTHER_GRPC="+s.Address(), "TEST_OTHER_HTTP="+s.Address(), "TEST_OTHER_BOOTSTRAP="+s.Address())
+	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/alarms.test.js"`))
+}
+
 // TestConsoleEvidence reads a plugin's evidence, and accepts its difference.
 func TestConsoleEvidence(t *testing.T) {
 	s := consoleSandbox(t)

@@ -28,7 +28,7 @@ func mentionPool(a *cliapp.App, c *cliapp.Conn) {
 	}
 	list, err := controlplanev1.NewMembersClient(c.GRPC).ListMembers(ctx, &controlplanev1.ListMembersRequest{})
 	if len(pool.GetUpstreams()) > 0 {
-		_, _ = fmt.Fprintln(a.Stderr, render.PoolSummary(pool.GetUpstreams(), list.GetMembers(), err == nil))
+		_, _ = fmt.Fprintln(a.Stderr, render.PoolSummary(pool, list.GetMembers(), err == nil))
 	}
 	missing := slices.DeleteFunc(list.GetMembers(), func(m *controlplanev1.Member) bool {
 		return m.GetState() != controlplanev1.Member_STATE_MISSING
