@@ -101,7 +101,7 @@ var kinds = func() map[string][]string {
 		"token.create":          "token_id uses spiffe_id not_after_ms",
 		"token.revoke":          "token_id reason",
 		"ca.rollover":           "step key_id",
-		"pool.config":           "revision",
+		"pool.config":           "revision changed",
 		"pool.routing":          "name enabled",
 		"pool.upstream":         "name enabled",
 		"pool.import":           "added rejected",

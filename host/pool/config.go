@@ -150,6 +150,7 @@ func (p *Pool) Publish(ctx context.Context, actor string, req *controlplanev1.Pu
 		return nil, err
 	}
 	resp := &controlplanev1.PublishConfigResponse{}
+	var replaced *published
 	run := func(tx store.ReadTx, write func(*statev1.PoolConfig) error) error {
 		state := new(statev1.PoolConfig)
 		if _, err := store.Load(tx, configKey, state); err != nil {
@@ -165,6 +166,7 @@ func (p *Pool) Publish(ctx context.Context, actor string, req *controlplanev1.Pu
 		if before != nil && before.written.Cluster.ID != next.Cluster.ID {
 			return refusal.New(refusal.Precondition, "yaml specifies cluster %s, but this cluster is %s; cluster.id cannot be changed", limits.Brief(next.Cluster.ID), limits.Brief(before.written.Cluster.ID))
 		}
+		replaced = before
 		state.Revision++
 		state.Yaml, state.PublishedMs = req.Yaml, tx.Now().UnixMilli()
 		resp.Warnings = slices.Concat(next.Warnings(), keepSwitches(state, next), unreadable, ignored)
@@ -193,7 +195,7 @@ func (p *Pool) Publish(ctx context.Context, actor string, req *controlplanev1.Pu
 			if err := recordEnvironment(tx, next.Cluster.Environment); err != nil {
 				return err
 			}
-			return p.o.Audit.Append(tx, audit.PoolChain, audit.Entry{Kind: "pool.config", Actor: actor, Detail: map[string]string{"revision": strconv.FormatUint(state.Revision, 10)}})
+			return p.o.Audit.Append(tx, audit.PoolChain, audit.Entry{Kind: "pool.config", Actor: actor, Detail: publicationDetail(state.Revision, replaced, req.Yaml)})
 		})
 	}); err != nil {
 		return nil, err

@@ -353,7 +353,9 @@ func (v *verifier) result(pages int) (*Result, error) {
 		checked("the last entry was the head of the chain when the report was issued")
 	}
 	allowed, denied, unnamed := v.decisions.totals()
-	checked("%s allowed, each into a region that its rule allows; %d denied", counted(allowed, "call"), denied)
+	if allowed > 0 || denied > 0 { // "0 calls" would contradict the calls that boundaries count
+		checked("%s allowed, each into a region that its rule allows; %d denied", counted(allowed, "call"), denied)
+	}
 
 	if err := v.continues(r); err != nil {
 		return nil, err

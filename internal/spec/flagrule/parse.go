@@ -12,8 +12,9 @@ import (
 )
 
 const (
-	ruleForm  = `expected "ATTRIBUTE OPERATOR VALUE,... -> VARIANT"`
-	splitForm = `expected "split VARIANT=WEIGHT,..."`
+	ruleForm      = `expected "ATTRIBUTE OPERATOR VALUE,... -> VARIANT"`
+	conditionForm = `expected "ATTRIBUTE OPERATOR VALUE,...", such as "@unit in u1,u2"`
+	splitForm     = `expected "split VARIANT=WEIGHT,..."`
 
 	operatorList = "the operators are in (=), not_in (!=), starts_with, ends_with, contains, matches, exists, " +
 		"<, <=, >, >=, num_eq, semver_eq (also _lt, _le, _gt, _ge), before, after and cidr"
@@ -30,7 +31,7 @@ const (
 // The rule has the single-attribute form, which every client understands, if it fits.
 func Parse(text string) (*donav1.TargetingRule, error) {
 	s := scanner{rest: strings.TrimSpace(text)}
-	t := &donav1.TargetingRule{Conditions: s.conditions()}
+	t := &donav1.TargetingRule{Conditions: s.conditions(ruleForm)}
 	if !s.symbol(arrow) || s.rest == "" {
 		s.fail(`no variant after "->": %s`, ruleForm)
 	}
@@ -59,15 +60,15 @@ func isBasic(c *donav1.Condition) bool {
 // ParseConditions reads conditions joined by "and": a prerequisite or a segment's rule.
 func ParseConditions(text string) ([]*donav1.Condition, error) {
 	s := scanner{rest: strings.TrimSpace(text)}
-	conditions := s.conditions()
+	conditions := s.conditions(conditionForm)
 	if s.rest != "" {
 		s.fail(`unexpected "->": only conditions are allowed here`)
 	}
 	return conditions, s.err
 }
 
-func (s *scanner) conditions() []*donav1.Condition {
-	all := []*donav1.Condition{s.condition(ruleForm)}
+func (s *scanner) conditions(form string) []*donav1.Condition {
+	all := []*donav1.Condition{s.condition(form)}
 	for s.keyword("and") || s.keyword("&&") {
 		all = append(all, s.condition(`expected a condition after "and"; put a value that contains "and" in double quotes`))
 	}

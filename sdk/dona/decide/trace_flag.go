@@ -63,7 +63,7 @@ func (p *Program) explainConditions(indent, title string, conditions []condition
 	for i := range conditions {
 		c := &conditions[i]
 		v := p.test(c, e)
-		line := fmt.Sprintf("%s  %.200s: %s", indent, flagrule.FormatConditions(c.source), verdictNames[v])
+		line := fmt.Sprintf("%s  %s: %s", indent, shorten(flagrule.FormatConditions(c.source)), verdictNames[v])
 		if why := p.explainSubject(c, v, e); why != "" {
 			line += " (" + why + ")"
 		}
@@ -121,4 +121,12 @@ func (b *bucketing) explain(e *evaluation) string {
 		return name + " is not an integer or a string of at most 1,024 bytes"
 	}
 	return "no " + name + " to hash"
+}
+
+// shorten cuts a condition with a long list, and marks the cut.
+func shorten(condition string) string {
+	if start := fmt.Sprintf("%.200s", condition); start != condition {
+		return start + "..."
+	}
+	return condition
 }
