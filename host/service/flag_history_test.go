@@ -114,16 +114,16 @@ func TestRevertKeepsKillSwitchAndServerOnly(t *testing.T) {
 	}
 }
 
-func TestRevertMovesTheSwitchOnlyOnRequest(t *testing.T) {
+func TestRevertEnablesRulesOnlyOnRequest(t *testing.T) {
 	type revert = donav1.RevertFlagRequest
 	first := new(uint64(1))
 	w := newWorld(t)
 	w.send(&donav1.SetFlagRequest{Rule: switchedOff(darkIn("CH"))})
 	w.send(&donav1.SetFlagRequest{Rule: darkIn("CH")})
-	w.revertFails(&revert{To: first}, refusal.Precondition, "stays enabled")
+	w.revertFails(&revert{To: first, KeepEnabled: true}, refusal.Precondition, "stays enabled")
 	w.send(&donav1.SetFlagRequest{Rule: darkIn("DE")})
-	w.revertsTo(&revert{To: first}, darkIn("CH"), "stays enabled")
-	w.revertsTo(&revert{To: first, Disable: true}, switchedOff(darkIn("CH")), "now disabled")
+	w.revertsTo(&revert{To: first, KeepEnabled: true}, darkIn("CH"), "stays enabled")
+	w.revertsTo(&revert{To: first}, switchedOff(darkIn("CH")), "now disabled")
 
 	w.send(&donav1.SetFlagRequest{Rule: darkIn("FR")})
 	w.revertsTo(&revert{}, switchedOff(darkIn("CH")), "now disabled")

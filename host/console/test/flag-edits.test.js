@@ -157,13 +157,11 @@ step("keeps a flag off that was deleted while it was disabled", async () => {
   await evaluates("offer", [], ["u1", "u3"]);
 });
 
-step("reverts alike from the command line", async () => {
+step("restores a disabled definition from the command line, and says so", async () => {
   await dona("flag revert web offer --to 3 --enable");
-  assert.match(await dona("flag revert web offer --to 1"), /stays enabled/);
-  await evaluates("offer", ["u1", "u2"], ["u3"]);
-  await dona("flag revert web offer --to 1 --disable");
+  assert.match(await dona("flag revert web offer --to 1"), /is now disabled/);
   await evaluates("offer", [], ["u1"]);
-  await sees("#10 Revert");
+  await sees("#9 Revert");
 });
 
 step("explains an edit through the other host, and an invalid field, in the page's words", async () => {

@@ -124,15 +124,14 @@ func (f *flagPast) revert(req *donav1.RevertFlagRequest) (set *donav1.SetFlagReq
 	return set, notes, nil
 }
 
-// switchAfter decides whether a revert leaves the flag disabled. The restored definition has the
-// switch as it was then, which the caller is rarely thinking of, so it moves only on request.
-// Undoing the very change that enabled the flag is such a request.
+// switchAfter decides whether a revert leaves the flag disabled. The rules of a disabled definition
+// may never have served, so they apply only on request, as does enabling a flag.
 func (f *flagPast) switchAfter(req *donav1.RevertFlagRequest, restoredOff bool) (disabled bool, note string) {
 	last := f.current.Rule
 	if last == nil { // deleted or corrupt
 		last = cmp.Or(f.changes[0].After, f.changes[0].Before).GetScalars()
 	}
-	mayDisable := req.Disable || req.To == nil || f.current.Rule == nil
+	mayDisable := !req.KeepEnabled || f.current.Rule == nil
 	switch {
 	case last.GetDisabled() == restoredOff:
 		return restoredOff, ""

@@ -466,7 +466,7 @@ type RevertFlagRequest struct {
 	ExpectedVersion uint64                 `protobuf:"varint,5,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"` // 0 = unconditional
 	ExpectedChange  uint64                 `protobuf:"varint,6,opt,name=expected_change,json=expectedChange,proto3" json:"expected_change,omitempty"`    // the number of the latest change, which also protects a deleted flag; 0 = unconditional
 	Enable          bool                   `protobuf:"varint,7,opt,name=enable,proto3" json:"enable,omitempty"`                                          // let the revert enable a disabled flag
-	Disable         bool                   `protobuf:"varint,8,opt,name=disable,proto3" json:"disable,omitempty"`                                        // let the revert disable an enabled flag
+	KeepEnabled     bool                   `protobuf:"varint,8,opt,name=keep_enabled,json=keepEnabled,proto3" json:"keep_enabled,omitempty"`             // an enabled flag stays enabled, although the restored definition was disabled
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -550,9 +550,9 @@ func (x *RevertFlagRequest) GetEnable() bool {
 	return false
 }
 
-func (x *RevertFlagRequest) GetDisable() bool {
+func (x *RevertFlagRequest) GetKeepEnabled() bool {
 	if x != nil {
-		return x.Disable
+		return x.KeepEnabled
 	}
 	return false
 }
@@ -813,7 +813,7 @@ const file_dona_v1_flags_proto_rawDesc = "" +
 	"\x06action\x18\x05 \x01(\tR\x06action\x12\x16\n" +
 	"\x06before\x18\x06 \x01(\tR\x06before\x12\x14\n" +
 	"\x05after\x18\a \x01(\tR\x05after\x12\x14\n" +
-	"\x05notes\x18\b \x03(\tR\x05notes\"\xfb\x01\n" +
+	"\x05notes\x18\b \x03(\tR\x05notes\"\x84\x02\n" +
 	"\x11RevertFlagRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04flag\x18\x02 \x01(\tR\x04flag\x12\x13\n" +
@@ -821,8 +821,8 @@ const file_dona_v1_flags_proto_rawDesc = "" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12)\n" +
 	"\x10expected_version\x18\x05 \x01(\x04R\x0fexpectedVersion\x12'\n" +
 	"\x0fexpected_change\x18\x06 \x01(\x04R\x0eexpectedChange\x12\x16\n" +
-	"\x06enable\x18\a \x01(\bR\x06enable\x12\x18\n" +
-	"\adisable\x18\b \x01(\bR\adisableB\x05\n" +
+	"\x06enable\x18\a \x01(\bR\x06enable\x12!\n" +
+	"\fkeep_enabled\x18\b \x01(\bR\vkeepEnabledB\x05\n" +
 	"\x03_to\"`\n" +
 	"\x18DeleteFlagHistoryRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +

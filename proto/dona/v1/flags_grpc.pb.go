@@ -54,8 +54,7 @@ type FlagsClient interface {
 	ListFlagChanges(ctx context.Context, in *ListFlagChangesRequest, opts ...grpc.CallOption) (*ListFlagChangesReply, error)
 	// Restores an earlier definition of a flag or segment, as a new change. A
 	// server-only flag stays server-only, and a disabled flag stays disabled unless enable is set.
-	// An enabled flag stays enabled, unless disable is set or the revert undoes the latest change
-	// (to is absent) and that change enabled it.
+	// Restoring a disabled definition disables the flag, unless keep_enabled is set.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: a name or the reason is invalid.
@@ -180,8 +179,7 @@ type FlagsServer interface {
 	ListFlagChanges(context.Context, *ListFlagChangesRequest) (*ListFlagChangesReply, error)
 	// Restores an earlier definition of a flag or segment, as a new change. A
 	// server-only flag stays server-only, and a disabled flag stays disabled unless enable is set.
-	// An enabled flag stays enabled, unless disable is set or the revert undoes the latest change
-	// (to is absent) and that change enabled it.
+	// Restoring a disabled definition disables the flag, unless keep_enabled is set.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: a name or the reason is invalid.

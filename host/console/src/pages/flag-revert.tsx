@@ -29,7 +29,7 @@ export function Revert({ service, flag, detail, change, latest }: Props) {
   const disables = !wasOff && isDisabled(after) && Boolean(latest.after);
   const changesNothing = keepsSwitch && Boolean(latest.after) && after === withSwitch(latest.after, wasOff);
   async function run(reason?: string) {
-    const moves = { enable: moveSwitch && wasOff, disable: moveSwitch && !wasOff };
+    const moves = { enable: moveSwitch && wasOff, keep_enabled: keepsSwitch && !wasOff };
     const { notes = [] } = await call("RevertFlag", {
       service,
       flag,

@@ -81,7 +81,6 @@ func revertCommand(a *cliapp.App, s subject) (cmd *cobra.Command) {
 	fl.Uint64Var(&request.ExpectedChange, "expected-change", 0, "revert only if this is the number of the latest change")
 	if s == "flag" {
 		fl.BoolVar(&request.Enable, "enable", false, "let the revert enable a disabled flag; otherwise it stays disabled")
-		fl.BoolVar(&request.Disable, "disable", false, "let --to disable an enabled flag; otherwise it stays enabled")
 	}
 	reasonFlag(cmd, &request.Reason)
 	return cmd
