@@ -72,14 +72,14 @@ func readsJob() ([]row, string, error) {
 }
 
 func (b *readsBench) allServices() error {
-	if err := b.addServices(); err != nil {
-		return err
-	}
 	consul, stop, err := b.startCatalog()
 	if err != nil {
 		return err
 	}
 	defer stop()
+	if err := b.addServices(); err != nil {
+		return err
+	}
 	last := serviceName(limits.Services - 1)
 	const data = "5,000 services"
 	err = b.timeAll(data, []timedRead{

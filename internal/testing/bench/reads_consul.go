@@ -25,7 +25,7 @@ log_level = "warn"
 bind_addr = "127.0.0.1"
 client_addr = "127.0.0.1"
 connect { enabled = false }
-ports { http = %s, serf_lan = %s, server = %s, serf_wan = -1, dns = -1, grpc = -1, grpc_tls = -1 }`, portOf(address), portOf(serf), portOf(server)))
+ports { http = %s, serf_lan = %s, server = %s, serf_wan = -1, dns = -1, grpc = -1 }`, portOf(address), portOf(serf), portOf(server)))
 	if err != nil {
 		return "", nil, err
 	}
@@ -39,7 +39,7 @@ ports { http = %s, serf_lan = %s, server = %s, serf_wan = -1, dns = -1, grpc = -
 	if err := b.until("Consul", func() error { return consulTransaction(address, nodes) }); err != nil {
 		return "", nil, err
 	}
-	const perTransaction = 25
+	const perTransaction = 10 // services; Consul allows 64 operations
 	for first := 0; first < limits.Services; first += perTransaction {
 		var operations []object
 		for i := first; i < first+perTransaction; i++ {
