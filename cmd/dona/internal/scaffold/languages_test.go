@@ -128,6 +128,43 @@ func TestAnalysisRollsBackARelease(t *testing.T) {
 	})
 }
 
+// TestManualsAnalyses puts the manual's functions in place of the generated ones.
+func TestManualsAnalyses(t *testing.T) {
+	forEachLanguage(t, []string{Go, Python, Node}, func(a *author) {
+		a.create("analysis")
+		name := "mine/" + MainFiles[a.lang]
+		replace := func(pattern, text string) {
+			generated := regexp.MustCompile(pattern)
+			if !generated.Match(a.read(name)) {
+				a.Fatalf("%s has no %s", name, pattern)
+			}
+			a.system.Write(name, generated.ReplaceAllLiteralString(string(a.read(name)), text))
+		}
+		const call = "dona plugin call mine/bin/mine --timeout 1m --max 20 "
+		switch a.lang {
+		case Go:
+			replace(`"math"`, "")
+			replace(`(?s)func main.*`, `func main() { plugin.Serve(plugin.AnalysisOf("mine", "0.1.0", check{})) }`+"\n"+manualExample(a, "Go"))
+			a.succeeds("make -C mine CGO_ENABLED= GOFLAGS=-mod=readonly", "")
+			a.succeeds(call+`--requests 100 --errors 16 --config '{"min_requests": 100}'`, `value +16\n`)
+			a.fails(call+`--requests 99 --config '{"min_requests": 100}'`, "MISSING")
+			a.fails(call+`--config '{"min_requests": 0}'`, "/min_requests")
+		case Python:
+			shop := systest.Serve(a, func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(`{"price": 19}`)) })
+			replace(`import math`, "import json\nimport urllib.request")
+			replace(`(?s)def evaluate.*has_value=True\)\n`, manualExample(a, "Python"))
+			a.succeeds("make -C mine", "")
+			a.succeeds(call+"--address "+shop, `value +19\n`)
+			a.fails(call, "the canary has no instance")
+		case Node:
+			replace(`(?s)async function evaluate.*\n}\n`, manualExample(a, "Node.js"))
+			a.succeeds("make -C mine", "")
+			a.succeeds(call+"--requests 100 --errors 16", `value +0.08\n`)
+			a.fails(call, "MISSING")
+		}
+	})
+}
+
 func TestGoAnalysisRollsBackARelease(t *testing.T) {
 	forEachLanguage(t, []string{Go}, func(a *author) {
 		a.create("analysis")
@@ -185,7 +222,7 @@ func TestProbes(t *testing.T) {
 		a.fails(call+"no-port", "no endpoint with a host and port")
 
 		// The manual's probe waits for a response, logs, and has a configuration.
-		a.system.Write("mine/"+MainFiles[a.lang], manualExample(a))
+		a.system.Write("mine/"+MainFiles[a.lang], manualExample(a, "Example: an HTTP probe"))
 		a.checkTypes(".config")
 		a.succeeds("make -C mine test", "14 passed, 0 failed")
 		a.succeeds(call+healthy+` --config '{"path":"/ready"}'`, `(?s)/ready returned 200.*result +SUCCESS`)
@@ -196,16 +233,18 @@ func TestProbes(t *testing.T) {
 	})
 }
 
-func manualExample(a *author) string {
+// manualExample returns the last block in the author's language under a heading.
+func manualExample(a *author, heading string) string {
 	page, err := os.ReadFile(filepath.Join(checkout, "docs/plugins/write.md"))
 	systest.Must(a, err)
-	fence := map[string]string{Python: "python", Node: "ts"}[a.lang]
-	_, section, _ := strings.Cut(string(page), "## Example: an HTTP probe")
-	_, code, _ := strings.Cut(section, "```"+fence+"\n")
-	code, _, found := strings.Cut(code, "```")
+	fence := map[string]string{Go: "go", Python: "python", Node: "ts"}[a.lang]
+	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	_, code, found := strings.CutLast(section, "```"+fence+"\n")
 	if !found {
-		a.Fatalf("the manual has no example in %s", a.lang)
+		a.Fatalf("the manual has no example in %s under %q", a.lang, heading)
 	}
+	code, _, _ = strings.Cut(code, "```")
 	return code
 }
 
