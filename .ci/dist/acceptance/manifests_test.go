@@ -8,6 +8,8 @@ import (
 	"errors"
 	"io"
 	"maps"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -119,6 +121,27 @@ func TestChartAcceptsEmptyValues(t *testing.T) {
 	for _, name := range []string{"ConfigMap/dodona-host", "ConfigMap/dodona-accounts"} {
 		if len(got[name].Data) == 0 || !maps.Equal(got[name].Data, want[name].Data) {
 			t.Errorf("%s: got %v, want %v", name, got[name].Data, want[name].Data)
+		}
+	}
+}
+
+func TestChartAcceptsTheManualsValues(t *testing.T) {
+	pages, err := filepath.Glob(root + "/docs/*/*.md")
+	check(t, err)
+	var manual strings.Builder
+	for _, page := range pages {
+		if !strings.Contains(page, "/reference/") {
+			manual.WriteString(readFile(t, page))
+		}
+	}
+	examples := regexp.MustCompile("(?s)```yaml\n((?:services:|proxy:|plugins:\n  initContainers:).*?)```").FindAllStringSubmatch(manual.String(), -1)
+	var manifests strings.Builder
+	for _, example := range examples {
+		manifests.WriteString(helmTemplate(t).run(t, "-f", writeFile(t, example[1])))
+	}
+	for _, want := range []string{"svc/checkout", "--compress", "--region=$(NODE_REGION)", "topology.kubernetes.io/region']", "registry.example.org/my-check:1"} {
+		if !strings.Contains(manifests.String(), want) {
+			t.Errorf("the manifests of %d examples lack %s", len(examples), want)
 		}
 	}
 }

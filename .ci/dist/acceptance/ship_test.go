@@ -329,8 +329,14 @@ func (s *shop) addMachine(t *testing.T) {
 		s.added.fails(t, ship, "requires --variant")
 		t.Log(s.added.sh(t, "echo KEPT=yes >own.env; "+ship+" --env-file own.env --variant "+current))
 		s.build(t, "both", "")
-		s.added.sh(t, send()+" --variant both; grep KEPT /etc/dona/web@both.env")
-		t.Log(s.sh(t, s.command(" --variant both --no-fallback")))
+		if s.isImage {
+			s.added.sh(t, send()+" --variant both")
+			t.Log(s.sh(t, s.command(" --variant both --no-fallback")))
+		} else {
+			loop := strings.Replace(guide(t, "Several machines")[0], `"$version"`, "both $(test $machine = 10.0.0.2 || echo --no-fallback)", 1)
+			t.Log(local.run(t, "env", "-C", s.dir+"/share", "bash", "-ec", sshTo(s.machine, s.added)+loop))
+		}
+		s.added.sh(t, "grep KEPT /etc/dona/web@both.env")
 		s.added.awaitVersions(t, "both")
 		s.added.fails(t, "dona ship web --back="+current, "first run this command on 10.0.0.1")
 		s.sh(t, "dona ship web --back="+current)

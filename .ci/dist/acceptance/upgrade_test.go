@@ -17,6 +17,7 @@ func TestUpgradedServer(t *testing.T) {
 		t.Skip("requires -previous")
 	}
 	t.Run("setup", testUpgrade)
+	t.Run("guide", testUpgradeGuide)
 	t.Run("ship", testShipAfterUpgrade)
 	t.Run("versions", testShippedVersions)
 }
@@ -35,6 +36,22 @@ func newReleasedMachine(t *testing.T) *machine {
 	m.write(t, "/srv/web/v1/app.js", strings.Repeat("start();\n", 1000))
 	m.sh(t, oldSetup)
 	return m
+}
+
+// testUpgradeGuide upgrades and goes back. Only the package commands differ from the page, because the
+// machine has the previous release's programs, but not its package.
+func testUpgradeGuide(t *testing.T) {
+	const page = "operations/upgrading.md"
+	m := newReleasedMachine(t)
+	packages := strings.NewReplacer(
+		"apt install --allow-downgrades ./dodona_0.9.0_*.deb", "install previous/* /usr/bin/",
+		"apt install", "dpkg --install")
+	m.sh(t, "mkdir previous; cp /usr/bin/dona /usr/bin/dona-host previous; dona flag set web kept-flag --percent 10 --variant v2")
+	for _, heading := range []string{"A server from dona setup", "Go back"} {
+		m.sh(t, packages.Replace(pageBlocks(t, page, heading, "sh")[0]))
+		m.await(t, "kept-flag", "dona", "flag", "list", "web")
+		m.await(t, "start()", "curl", "-fsS", "http://127.0.0.1:8080/app.js")
+	}
 }
 
 // testShipAfterUpgrade neither repeats the setup nor restarts the release's host.

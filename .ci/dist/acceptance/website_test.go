@@ -324,6 +324,11 @@ func (w *website) oldAndBroken(t *testing.T) {
 	})
 }
 
+// sshTo defines a shell function that stands in for ssh to 10.0.0.1 and 10.0.0.2.
+func sshTo(first, second *machine) string {
+	return fmt.Sprintf(`ssh() { case $1 in *.1) dir=%q ;; *.2) dir=%q ;; esac; shift; %q run "$dir" sh -c "$*"; }; `, first.dir, second.dir, first.script)
+}
+
 func (w *website) releaseFromCI(t *testing.T) {
 	blocks := manualSteps(t, "Release from CI")
 	job := local.with("env", "-C", scratch(t), "bash", "-ec")
@@ -331,8 +336,7 @@ func (w *website) releaseFromCI(t *testing.T) {
 		echo 'import os; assert os.environ["SECRET"] == "kept" and os.getuid() != 0' >migrate.py
 		echo "python3 -m compileall -q ." >build; chmod +x build
 		git add .; git -c user.name=CI -c user.email=ci@example.com commit -qm Release; git rev-parse --short=12 HEAD`, application)
-	ssh := fmt.Sprintf(`ssh() { case $1 in *.1) dir=%q ;; *.2) dir=%q ;; esac; shift; %q run "$dir" sh -c "$*"; }; `, w.first.dir, w.second.dir, w.first.script)
-	w.withoutLoss(t, func() { t.Log(job.run(t, ssh+blocks[0])) })
+	w.withoutLoss(t, func() { t.Log(job.run(t, sshTo(w.first, w.second)+blocks[0])) })
 	token := regexp.MustCompile(`donaapi_\w+`).FindString(w.first.sh(t, blocks[1]))
 	w.spare.write(t, "/mnt/bundle.pem", w.first.sh(t, "cat /etc/dona/operator/bundle.pem"))
 	w.spare.sh(t, version+"export DONA_API_TOKEN="+token+"\n"+blocks[2])

@@ -14,10 +14,10 @@ import (
 // TestKubelet follows the guide on a real node, with the packaged chart and image.
 func TestKubelet(t *testing.T) {
 	c := startNode(t)
-	c.run("kubectl create namespace shop")
 	c.write("values.yaml", c.guide("services"))
 	c.write("website.yaml", c.guide("proxy"))
-	c.run("helm install dodona " + c.artifact("dodona-*.tgz") + " -n dodona -f values.yaml -f website.yaml --wait --timeout 10m")
+	c.follow("kubectl create namespace", "dist/dodona-*.tgz", c.artifact("dodona-*.tgz"),
+		"--set image.repository=registry.example.org/dodona", "-f website.yaml --timeout 10m")
 	c.write("shop.yaml", strings.Join(c.guideManifests(), "---\n"))
 	c.run("kubectl apply -f shop.yaml")
 	const status = "kubectl -n shop rollout status deployment/checkout --timeout 10m"
@@ -49,10 +49,10 @@ func TestKubelet(t *testing.T) {
 	}
 
 	during("good version", 5, "200:1 200:2", func() {
-		c.run("kubectl -n shop set image deployment/checkout app=" + appImage + ":2")
-		c.run(status)
+		c.follow("kubectl -n shop set image")
 		awaitPods(4, "2")
 		c.awaitOutput("kubectl -n shop describe deployment checkout", "CanaryPromoted")
+		c.follow("kubectl -n shop describe")
 	})
 	c.run("kubectl -n shop annotate deployment/checkout dodona/rollout-") // the rehearsal would stop these versions before any request
 	// When the hanging pod is removed, the proxies retry the requests that still wait for it.
@@ -100,15 +100,31 @@ func TestKubelet(t *testing.T) {
 	c.run("kubectl -n dodona scale deployment/dodona-controller statefulset/dodona-host --replicas 1")
 	during("uninstall during a canary", 50, "200:2 200:3", func() {
 		startLongCanary()
-		c.run("helm uninstall dodona -n dodona --wait --timeout 10m")
+		c.follow("helm uninstall", "-n dodona", "-n dodona --wait --timeout 10m")
 		c.awaitJoined("shop", 0)
 		c.run(status)
 	})
 	c.run("kubectl -n shop set image deployment/checkout app=" + appImage + ":1")
 	c.run(status)
 	awaitPods(5, "1")
+	// Other tests check what the controller does after such commands. Here, Kubernetes must accept them as printed.
+	for _, start := range []string{
+		"kubectl -n shop get events", "v=", "kubectl -n shop rollout undo deployment/checkout      # revert",
+		"kubectl -n shop rollout undo deployment/checkout   # only", "kubectl -n shop patch",
+	} {
+		c.follow(start)
+	}
 	if pulls := c.run("kubectl get events -A --field-selector reason=Pulling -o name"); pulls != "" {
 		t.Errorf("the kubelet tried to pull images:\n%s", pulls)
+	}
+}
+
+// follow runs the guide's block of commands that begins with start, after replacing pairs of strings.
+func (c *cluster) follow(start string, edits ...string) {
+	c.Helper()
+	script := strings.NewReplacer(edits...).Replace(c.guideBlock("sh", regexp.QuoteMeta(start)))
+	if out, err := c.command("sh", "-ec", script).CombinedOutput(); err != nil {
+		c.Fatalf("%s: %v\n%s", script, err, out)
 	}
 }
 

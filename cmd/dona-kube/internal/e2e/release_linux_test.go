@@ -30,12 +30,15 @@ type release struct {
 }
 
 // guide returns the YAML example in the guide that starts with key.
-func (s *sandbox) guide(key string) string {
+func (s *sandbox) guide(key string) string { return s.guideBlock("yaml", key+"[:/]") }
+
+// guideBlock returns the guide's first code block whose start matches a pattern.
+func (s *sandbox) guideBlock(language, start string) string {
 	text, err := os.ReadFile(repository + "/docs/deploy/kubernetes.md")
 	s.check(err)
-	example := regexp.MustCompile("(?s)```yaml\n(" + key + "[:/].*?)```").FindSubmatch(text)
+	example := regexp.MustCompile("(?s)```" + language + "\n(" + start + ".*?)```").FindSubmatch(text)
 	if example == nil {
-		s.Fatalf("the guide has no example that starts with %s", key)
+		s.Fatalf("the guide has no example that starts with %s", start)
 	}
 	return string(example[1])
 }
