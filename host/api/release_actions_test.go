@@ -124,6 +124,13 @@ var releaseStates = []struct {
 		r.stopVariant("v1")
 		r.must(donav1.ControlRolloutRequest_ACTION_ROLLBACK)
 	}, "v2=100", "Cancel the rollback, and keep v2"},
+	{"cancelled rollback", func(r stagedRelease) {
+		r.promote()
+		r.stopVariant("v1")
+		r.must(donav1.ControlRolloutRequest_ACTION_ROLLBACK)
+		fatal(r.t, r.take(r.offers().Actions[0]))
+		r.run("v1")
+	}, "v2=100", "Go back to v1"},
 	{"deferred abort", func(r stagedRelease) {
 		r.begin()
 		r.stopVariant("v1")

@@ -58,7 +58,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 		grpcOnly = workload + worker + checker + "Check Watch List IssueSvid SyncPlugins ReadPluginArtifact ListProbeConfigs"
 		pins     = "SyncPlugins ReadPluginArtifact ListProbeConfigs "
 		watches  = "WatchConfig WatchIngress WatchCallers GetDrainStatus WatchVariant "
-		reads    = "ListFlags ListFlagChanges Diff Export GetStatus WatchStatus WatchVariant ListServiceSummaries ListRollouts GetRollout GetRolloutRecords ListAuditEntries GetEvidence Explain ListServices ListArtifacts ListReleases GetAttestation "
+		reads    = "ListFlags ListFlagChanges Diff Export GetStatus WatchStatus WatchVariant ListServiceSummaries ListRollouts GetRollout GetReleaseActions GetRolloutRecords ListAuditEntries GetEvidence Explain ListServices ListArtifacts ListReleases GetAttestation "
 		viewer   = reads + "GetHost ListPlugins ListProxies ListWorkers ListMembers GetAvailability GetTraffic ListRegions GetAttestationIndex GetResidencyReport ListRecentFlows ListMissingCallers "
 		deployer = reads + "Apply SetFlag RevertFlag PasteIntoRule EvaluateChecks CreatePreview StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease StartDeployment DeleteService DeleteRelease DeleteArtifact "
 		admin    = "all but the data plane's"
@@ -112,7 +112,7 @@ var scopedRequests = func() map[string]string {
 		"SetFlag": `{"rule":{"service":"$","flag":"f"}}`, "DeleteArtifact": `{"artifact_id":"$:1"}`, "DeleteRelease": `{"release_id":"$/1"}`,
 		"StartDeployment": `{"release_id":"$/1","canary":{"service":"web"}}`,
 	}
-	for _, name := range strings.Fields("ListFlags ListFlagChanges RevertFlag PasteIntoRule Export GetStatus WatchStatus WatchVariant ListRollouts GetRollout GetRolloutRecords ListAuditEntries GetEvidence Explain ListArtifacts ListReleases GetAttestation EvaluateChecks CreatePreview StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease DeleteService") {
+	for _, name := range strings.Fields("ListFlags ListFlagChanges RevertFlag PasteIntoRule Export GetStatus WatchStatus WatchVariant ListRollouts GetRollout GetReleaseActions GetRolloutRecords ListAuditEntries GetEvidence Explain ListArtifacts ListReleases GetAttestation EvaluateChecks CreatePreview StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease DeleteService") {
 		m[name] = `{"service":"$"}`
 	}
 	return m

@@ -223,10 +223,11 @@ func (p *proposals) addAll(status *donav1.RolloutStatus) {
 // addControls proposes what acts on the latest rollout.
 func (p *proposals) addControls() {
 	canary, stable := p.latest.Spec.GetCanaryVariant(), p.latest.Spec.GetStableVariant()
-	switch phaseOf(p.latest.Deferred) {
-	case RolledBack:
+	switch deferred := phaseOf(p.latest.Deferred); {
+	case !records.Live(p.latest): // a superseded rollout still records what it was waiting for
+	case deferred == RolledBack:
 		p.addWeights("Cancel the rollback, and keep "+canary, canary)
-	case Aborted:
+	case deferred == Aborted:
 		p.addWeights("Cancel the abort, and keep "+canary, canary)
 	}
 	p.add("Approve", donav1.ControlRolloutRequest_ACTION_APPROVE, "")
