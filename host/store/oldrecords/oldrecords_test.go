@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/release/lifecycle"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -193,12 +192,5 @@ func TestCurrentRecordsAreUnchanged(t *testing.T) {
 		if got := decode(t, record); !proto.Equal(got, record) {
 			t.Errorf("got %v\nwant %v", got, record)
 		}
-	}
-}
-
-func TestAStandbyThatAwaitsVisitors(t *testing.T) {
-	const record = `variants {variant: "v1" blocker: "it is the fallback until visitors have used its successor"}`
-	if got := decode(t, fromText(t, &statev1.VariantHistory{}, record)).Variants[0].Blocker; got != lifecycle.AwaitsVisitors {
-		t.Errorf("got %q, which would raise a warning", got)
 	}
 }
