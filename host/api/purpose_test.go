@@ -10,7 +10,7 @@ import (
 
 // The name of a method must agree with the purpose that its roles imply.
 func TestPurposesMatchTheNamesOfMethods(t *testing.T) {
-	reads := regexp.MustCompile(`^(Get|List|Read|Tail|Check|Backup|Diff|Export|Explain|Evaluate|Watch)`)
+	reads := regexp.MustCompile(`^(Get|List|Read|Tail|Check|Backup|Diff|Export|Explain|Evaluate|Watch|Paste)`)
 	traffic := regexp.MustCompile(`^(Register(Endpoint|Worker|Checker)|Report|(Claim|Renew)Tests|Acknowledge|Stream|IssueSvid|Sync(Endpoints|Plugins)|Extract|` +
 		`Watch(Config|Ingress|Callers|Variant|Snapshots)|CheckerHeartbeat|GetDrainStatus|ListSyncedEndpoints|ListProbeConfigs|ReadPluginArtifact)`)
 	for method, rule := range Policy {
