@@ -37,7 +37,7 @@ func TestCommandsForAllServicesReadPages(t *testing.T) {
 		"dona export --all | sed -n 's/^service: //p'",
 		"dona diff -f all.yaml",
 		"dona apply -f all.yaml",
-		"rm -rf out; dona --timeout 1m attest fetch --all --full --out out >&2; dona attest verify out --key out/signer.pem >&2; ls out/chains",
+		"rm -rf out; dona --timeout 1m attest fetch --all --full --out out >&2; dona attest verify out --key out/signer.pem --no-memory >&2; ls out/chains",
 	}
 	fewCalls := map[string]int{}
 	for _, size := range []int{20, 1000} {
