@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"slices"
+	"sort"
 	"strconv"
 	"strings"
 	"time"
@@ -101,8 +102,9 @@ func pageOf(tx store.ReadTx, names []string, upstream string, at pagePlace, size
 		if err != nil {
 			return nil, "", err
 		}
-		entries = slices.DeleteFunc(slices.Clone(entries), func(e store.Entry) bool { return e.Score == from && e.Member <= after })
-		entries = entries[:min(len(entries), limits.ProxyPage)]
+		first := sort.Search(len(entries), func(i int) bool { return entries[i].Score > from || entries[i].Member > after })
+		wanted := size - len(page) + 1 // one more shows whether there is another page
+		entries = entries[first:min(len(entries), first+wanted)]
 		proxies, err := loadProxies(tx, entries)
 		if err != nil {
 			return nil, "", err
@@ -114,7 +116,7 @@ func pageOf(tx store.ReadTx, names []string, upstream string, at pagePlace, size
 			page = append(page, s)
 			next = pagePlace{s.Upstream, uint64(s.ExpiresMs), s.Id}.String()
 		}
-		if len(entries) == limits.ProxyPage {
+		if len(entries) == wanted { // some have no record
 			last := entries[len(entries)-1]
 			return page, pagePlace{name, last.Score, last.Member}.String(), nil
 		}
