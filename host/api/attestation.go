@@ -13,6 +13,7 @@ const attestationReaders = 4
 
 // GetAttestation returns signed reports.
 func (s *ControlPlane) GetAttestation(ctx context.Context, req *donav1.AttestationRequest) (*donav1.AttestationReply, error) {
+	publicKey := s.Attester.Signer.PublicPEM()
 	reply, more, err := readBatch(ctx, "more", req, req.More, attestationReaders, func(r *donav1.AttestationRequest) (*donav1.AttestationReply, error) {
 		if r != req { // the guard has authorized the first
 			if err := authz.FromContext(ctx).Authorize(r); err != nil {
@@ -24,7 +25,7 @@ func (s *ControlPlane) GetAttestation(ctx context.Context, req *donav1.Attestati
 			Evidence: r.IncludeEvidence,
 		})
 		return &donav1.AttestationReply{
-			ReportJson: signed.Report, Signature: signed.Signature, SignerPublicKeyPem: s.Attester.Signer.PublicPEM(),
+			ReportJson: signed.Report, Signature: signed.Signature, SignerPublicKeyPem: publicKey,
 			Evidence: signed.Evidence, Omitted: signed.Omitted,
 		}, err
 	})

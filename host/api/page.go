@@ -2,11 +2,11 @@ package api
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/fanout"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 )
@@ -28,7 +28,7 @@ func readPage[M proto.Message](ctx context.Context, n, readers int, read func(i 
 	used, largest := 0, 1
 	// Groups start small and shrink to what is likely to fit, so that few large items are read in vain.
 	for group := 1; group > 0; group = min(2*group, readers, n-len(page), (pageBytes-used)/largest) {
-		results, errs := readGroup(len(page), min(group, n), read)
+		results, errs := fanout.Map(min(group, n), func(i int) (M, error) { return read(len(page) + i) })
 		for i, result := range results {
 			if errs[i] != nil {
 				return page, errs[i]
@@ -45,26 +45,6 @@ func readPage[M proto.Message](ctx context.Context, n, readers int, read func(i 
 		}
 	}
 	return page, nil
-}
-
-// readGroup reads n items concurrently. It raises a panic again in the goroutine of the call,
-// where the server recovers it.
-func readGroup[M any](first, n int, read func(i int) (M, error)) ([]M, []error) {
-	results, errs, panics := make([]M, n), make([]error, n), make([]any, n)
-	var wg sync.WaitGroup
-	for i := range n {
-		wg.Go(func() {
-			defer func() { panics[i] = recover() }()
-			results[i], errs[i] = read(first + i)
-		})
-	}
-	wg.Wait()
-	for _, value := range panics {
-		if value != nil {
-			panic(value)
-		}
-	}
-	return results, errs
 }
 
 // readBatch serves a request for one item that names more. It fails only if the first item does.

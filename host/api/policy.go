@@ -114,7 +114,7 @@ func proxyImport() Rule {
 // serviceFiles is for a request that carries the configuration of many services.
 func serviceFiles(also ...Role) Rule {
 	r := admin(also...)
-	r.MaxBytes, r.Rate, r.Burst, r.Cap = 4<<20, 10, 100, time.Minute
+	r.MaxBytes, r.Rate, r.Burst, r.Cap = 4<<20, 10, 100, 10*time.Minute // one call can create every service
 	return r
 }
 

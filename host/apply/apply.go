@@ -10,12 +10,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/delivery"
+	"github.com/dodona-project/dodona/host/internal/fanout"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/release/rollout"
 	"github.com/dodona-project/dodona/host/service"
@@ -28,6 +30,10 @@ import (
 const (
 	maxAttempts = 10 // to plan a service that is changing concurrently
 	maxFileName = 1 << 10
+
+	// maxGroup is how many services are planned or committed concurrently. They share the store's
+	// round trips and flushes.
+	maxGroup = 64
 )
 
 // An Applier has no state of its own and is safe for concurrent use.
@@ -60,6 +66,8 @@ type run struct {
 	caller  Caller
 	request *donav1.ApplyRequest
 	dryRun  bool
+
+	pluginCalls sync.Mutex // one request must not use up a plugin's concurrent calls
 }
 
 // Export returns a service's configuration. Only an admin can include its literal secrets.
@@ -91,7 +99,7 @@ func (a *Applier) Export(ctx context.Context, caller Caller, req *donav1.ExportR
 
 // Diff returns the changes that Apply would make.
 func (a *Applier) Diff(ctx context.Context, caller Caller, req *donav1.ApplyRequest) (*donav1.ApplyReply, error) {
-	plans, regions, problems, err := (&run{a, caller, req, true}).validate(ctx)
+	plans, regions, problems, err := (&run{Applier: a, caller: caller, request: req, dryRun: true}).validate(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -106,12 +114,12 @@ func (a *Applier) Diff(ctx context.Context, caller Caller, req *donav1.ApplyRequ
 }
 
 // Apply validates every document. It then commits the regions, so that a new boundary is in force
-// before a service's own rule is lifted, and the services one by one.
+// before a service's own rule is lifted, and each service in a transaction of its own.
 func (a *Applier) Apply(ctx context.Context, caller Caller, req *donav1.ApplyRequest) (*donav1.ApplyReply, error) {
 	if caller.Authorize == nil {
 		return nil, refusal.New(refusal.Denied, "applying requires the admin or deployer role")
 	}
-	r := &run{a, caller, req, false}
+	r := &run{Applier: a, caller: caller, request: req}
 	plans, regions, problems, err := r.validate(ctx)
 	if err != nil {
 		return nil, err
@@ -120,37 +128,10 @@ func (a *Applier) Apply(ctx context.Context, caller Caller, req *donav1.ApplyReq
 	if err := regions.execute(ctx, reply); err != nil || len(reply.Problems) > 0 {
 		return reply, err
 	}
-	for _, p := range plans {
-		d := p.doc
-		if err = p.execute(ctx, true); errors.Is(err, errStale) {
-			p, err = r.attempt(ctx, d, true)
-		}
-		if err != nil {
-			return nil, withProgress(err, d.service, reply)
-		}
-		if reply.Problems = problemsOf([]*document{d}); len(reply.Problems) > 0 {
-			break
-		}
-		reply.Services = append(reply.Services, p.result)
+	if err := r.commit(ctx, plans, reply); err != nil {
+		return nil, err
 	}
 	return reply, nil
-}
-
-// withProgress keeps an error such as "not applied" from describing the earlier services.
-func withProgress(err error, name string, reply *donav1.ApplyReply) error {
-	var applied []string
-	if reply.RegionEffect != nil {
-		applied = append(applied, "the regions")
-	}
-	if len(reply.Services) > 0 {
-		applied = append(applied, "the services before "+name)
-	}
-	var r *refusal.Error
-	if len(applied) == 0 || !errors.As(err, &r) {
-		return err
-	}
-	return &refusal.Error{Kind: r.Kind, Reason: r.Reason, Cause: r.Cause,
-		Text: fmt.Sprintf("%s are applied; %s: %v", strings.Join(applied, " and "), name, r)}
 }
 
 // validate returns either a plan for every service and for the regions, or problems.
@@ -162,18 +143,8 @@ func (r *run) validate(ctx context.Context) (plans []*plan, regions *regionPlan,
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	for _, d := range docs {
-		if d.service == "" {
-			continue
-		}
-		var p *plan
-		if err = r.caller.CheckService(d.service); err == nil {
-			p, err = r.attempt(ctx, d, false)
-		}
-		if err := d.report(err, "service"); err != nil {
-			return nil, nil, nil, err
-		}
-		plans = append(plans, p)
+	if plans, err = r.planServices(ctx, docs); err != nil {
+		return nil, nil, nil, err
 	}
 	if regions, err = r.planRegions(ctx, docs); err != nil {
 		return nil, nil, nil, err
@@ -181,20 +152,40 @@ func (r *run) validate(ctx context.Context) (plans []*plan, regions *regionPlan,
 	if problems = problemsOf(docs); len(problems) > 0 {
 		return nil, nil, problems, nil
 	}
-	declared := func(name string) bool {
-		return slices.ContainsFunc(docs, func(d *document) bool { return d.service == name })
+	declared := map[string]bool{}
+	for _, p := range plans {
+		declared[p.doc.service] = true
 	}
 	for name := range r.request.ExpectedRevisions {
-		if !declared(name) {
+		if !declared[name] {
 			return nil, nil, nil, refusal.Field("expected_revisions", "names %s, which is not in the files", limits.Quote(name))
 		}
 	}
 	for _, entry := range r.request.Enable {
-		if name, flag, _ := strings.Cut(entry, "/"); !declared(name) || limits.Name(flag) != nil {
+		if name, flag, _ := strings.Cut(entry, "/"); !declared[name] || limits.Name(flag) != nil {
 			return nil, nil, nil, refusal.Field("enable", "must be SERVICE/FLAG with a service in the files, got %s", limits.QuoteOrEmpty(entry))
 		}
 	}
 	return plans, regions, nil, nil
+}
+
+// planServices plans and tries each service. A plan may be nil if its document has a problem.
+func (r *run) planServices(ctx context.Context, docs []*document) (plans []*plan, err error) {
+	services := slices.DeleteFunc(slices.Clone(docs), func(d *document) bool { return d.service == "" })
+	for group := range slices.Chunk(services, maxGroup) {
+		planned, errs := fanout.Map(len(group), func(i int) (p *plan, err error) {
+			d := group[i]
+			if err = r.caller.CheckService(d.service); err == nil {
+				p, err = r.attempt(ctx, d, false)
+			}
+			return p, d.report(err, "service")
+		})
+		if err := cmp.Or(errs...); err != nil {
+			return nil, err
+		}
+		plans = append(plans, planned...)
+	}
+	return plans, nil
 }
 
 func checkRequest(req *donav1.ApplyRequest) error {

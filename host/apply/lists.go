@@ -40,11 +40,7 @@ func (s *setting) brief() string {
 	if short == s.flag() {
 		return s.text()
 	}
-	f := copyFlag(short, &s.source.info, s.source.others)
-	if flagrule.IsSegment(short) {
-		return render(segmentCodec(f))
-	}
-	return render(flagCodec(f))
+	return render(copyFlag(short, &s.source.info, s.source.others).codec())
 }
 
 // ListChanges reports the values that an update adds and removes, for each attribute with

@@ -76,6 +76,10 @@ func jsonNode(value any) *yaml.Node {
 		}
 	case string:
 		return stringNode(value)
+	case json.Number:
+		return plainNode(value.String())
+	case bool:
+		return plainNode(strconv.FormatBool(value))
 	default:
 		return plainNode(encodeJSON(value))
 	}
@@ -138,7 +142,21 @@ func encodeJSON(value any) string {
 	return strings.TrimSpace(out.String())
 }
 
+// decodePlain decodes a boolean or an integer, as most values are, without the cost of a decoder.
+func decodePlain(text string) (value any, ok bool) {
+	if text == "true" || text == "false" {
+		return text == "true", true
+	}
+	if n, err := strconv.Atoi(text); err == nil && strconv.Itoa(n) == text {
+		return json.Number(text), true
+	}
+	return nil, false
+}
+
 func decodeJSON(text string) (value any) {
+	if plain, ok := decodePlain(text); ok {
+		return plain
+	}
 	decoder := json.NewDecoder(strings.NewReader(text))
 	decoder.UseNumber()
 	_ = decoder.Decode(&value) // validated before it was stored

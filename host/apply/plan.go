@@ -187,6 +187,8 @@ func (p *plan) checkSteps(ctx context.Context) error {
 }
 
 func (p *plan) checkPlugins(ctx context.Context, request proto.Message) error {
+	p.pluginCalls.Lock()
+	defer p.pluginCalls.Unlock()
 	switch req := request.(type) {
 	case *donav1.StartRolloutRequest:
 		req = proto.CloneOf(req)
@@ -214,6 +216,8 @@ func (p *plan) warnAboutStoredStrategy(ctx context.Context, strategy *plugin) {
 	if stored.GetStrategy() == "" && stored.GetStrategyConfig() == nil {
 		return
 	}
+	p.pluginCalls.Lock()
+	defer p.pluginCalls.Unlock()
 	if err := p.Strategy(ctx, strategyName(stored.GetStrategy()), stored.GetStrategyConfig()); errors.Is(err, planner.ErrUnusable) {
 		p.warn("the host cannot use the stored strategy: %v", err)
 	}

@@ -17,7 +17,7 @@ import (
 type setting struct {
 	path       string
 	keys       []string // its place in the document
-	form       codec
+	form       codec    // unset for a flag, which is costly to bind and seldom rendered
 	set, unset proto.Message
 	source     *flag // nil for other settings
 }
@@ -29,6 +29,9 @@ func (s *setting) text() string {
 	if s == nil {
 		return ""
 	}
+	if s.source != nil {
+		return render(s.source.codec())
+	}
 	return render(s.form)
 }
 
@@ -38,21 +41,23 @@ func (s *setting) equal(other *setting) bool {
 	if other == nil {
 		return false
 	}
-	return proto.Equal(s.definition(), other.definition()) || s.text() == other.text()
+	return s.sameMessages(other) || s.text() == other.text()
 }
 
-// definition returns the setting's request without what only the host sets.
-func (s *setting) definition() proto.Message {
-	if s.source == nil {
-		return s.set
+// sameMessages ignores a flag's version, which only the host sets.
+func (s *setting) sameMessages(other *setting) bool {
+	if s.source == nil || other.source == nil {
+		return proto.Equal(s.set, other.set)
 	}
 	rule := proto.CloneOf(s.flag())
-	rule.Version = 0
-	return &donav1.SetFlagRequest{Rule: rule, Info: &s.source.info}
+	rule.Version = other.flag().Version
+	return proto.Equal(rule, other.flag()) && proto.Equal(&s.source.info, &other.source.info)
 }
 
-// isDefault reports whether the setting is absent or has the same effect.
-func (s *setting) isDefault() bool { return s == nil || proto.Equal(s.set, s.unset) }
+// isDefault reports whether the setting is absent or has the same effect, which no flag has.
+func (s *setting) isDefault() bool {
+	return s == nil || s.source == nil && proto.Equal(s.set, s.unset)
+}
 
 func (s *setting) flag() *donav1.FlagRule {
 	if s == nil {
@@ -74,14 +79,14 @@ func (all settings) paths() []string { return slices.Sorted(maps.Keys(all)) }
 
 func (s *spec) settings() settings {
 	all := s.policySettings()
-	addFlags := func(section string, flags map[string]*flag, bind func(*flag) codec) {
+	addFlags := func(section string, flags map[string]*flag) {
 		for name, f := range flags {
-			all.add(bind(f), &donav1.SetFlagRequest{Rule: &f.FlagRule, Info: &f.info, DisabledByFile: f.disabledByFile}, &donav1.SetFlagRequest{Rule: &f.FlagRule, Delete: true}, section, name)
+			all.add(codec{}, &donav1.SetFlagRequest{Rule: &f.FlagRule, Info: &f.info, DisabledByFile: f.disabledByFile}, &donav1.SetFlagRequest{Rule: &f.FlagRule, Delete: true}, section, name)
 			all[section+"."+name].source = f
 		}
 	}
-	addFlags("segments", s.segments, segmentCodec)
-	addFlags("flags", s.flags, flagCodec)
+	addFlags("segments", s.segments)
+	addFlags("flags", s.flags)
 	for i, r := range s.ingress {
 		if r == nil {
 			continue

@@ -38,12 +38,16 @@ func RenderFlag(rule *donav1.FlagRule, info *donav1.FlagInfo) (asYAML, asJSON st
 	if rule == nil {
 		return "", ""
 	}
-	bind := flagCodec
-	if flagrule.IsSegment(rule) {
-		bind = segmentCodec
-	}
-	c := bind(copyFlag(rule, info, nil))
+	c := copyFlag(rule, info, nil).codec()
 	return render(c), encodeJSON(jsonValue(c.write()))
+}
+
+// codec binds a complete flag or segment.
+func (f *flag) codec() codec {
+	if flagrule.IsSegment(&f.FlagRule) {
+		return segmentCodec(f)
+	}
+	return flagCodec(f)
 }
 
 func (f *flag) infoFields() []field {
@@ -84,12 +88,21 @@ func ruleCodec(p **donav1.TargetingRule, parse func(string) (*donav1.TargetingRu
 	})
 	c.write = func() *yaml.Node {
 		line := flagrule.Format(*p)
-		if normalized, err := parse(line); err == nil { // parsing rewrites dates
+		if !slices.ContainsFunc(flagrule.Conditions(*p), mayBeRewritten) {
+			return stringNode(line)
+		}
+		if normalized, err := parse(line); err == nil {
 			line = flagrule.Format(normalized)
 		}
 		return stringNode(line)
 	}
 	return c
+}
+
+// mayBeRewritten reports whether parsing may change a condition, as it does dates and versions.
+// It leaves a list of strings, which can have megabytes, as it is.
+func mayBeRewritten(c *donav1.Condition) bool {
+	return c.Operator != donav1.Condition_OPERATOR_IN && c.Operator != donav1.Condition_OPERATOR_UNSPECIFIED
 }
 
 // rules binds a list of rules, and explains a rule that YAML has split at its commas.

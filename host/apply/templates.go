@@ -30,7 +30,7 @@ type Trial struct {
 // Trials returns the rollout that each service in files would start, and its probe. The caller
 // authorizes the results.
 func (a *Applier) Trials(ctx context.Context, caller Caller, files []*donav1.ServiceFile) (trials []Trial, err error) {
-	r := &run{a, caller, &donav1.ApplyRequest{Files: files}, true}
+	r := &run{Applier: a, caller: caller, request: &donav1.ApplyRequest{Files: files}, dryRun: true}
 	if err := checkRequest(r.request); err != nil {
 		return nil, err
 	}

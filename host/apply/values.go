@@ -40,6 +40,14 @@ func literalOf(encoded string) *literal {
 	return l
 }
 
+// canonicalLiteral encodes only the values again that have several spellings.
+func canonicalLiteral(encoded string) *literal {
+	if value, plain := decodePlain(encoded); plain {
+		return &literal{text: encoded, value: value}
+	}
+	return literalOf(flagrule.Canonical(encoded))
+}
+
 // inlineValues returns the values that are written where they are used, by name. An unnamed
 // value stays in the list if it is unused, or if its text would select another value.
 func inlineValues(f *donav1.FlagRule) map[string]*literal {
@@ -48,7 +56,7 @@ func inlineValues(f *donav1.FlagRule) map[string]*literal {
 		used[*name] = true
 	}
 	for _, v := range f.Values {
-		l := literalOf(flagrule.Canonical(v.Json))
+		l := canonicalLiteral(v.Json)
 		if inline[v.Variant], texts[l.text] = l, texts[l.text]+1; v.Variant != l.text {
 			texts[v.Variant]++
 		}
@@ -106,9 +114,14 @@ func (f *flag) inlineReference(key, name string) string {
 	return name
 }
 
+func sameSpelling(a, b *donav1.FlagValue) bool { return a.Variant == b.Variant && a.Json == b.Json }
+
 // keepSpelling gives unchanged values their stored JSON text and generated name, which
 // depend on the order of keys. Other flags and exposure counts refer to that name.
 func keepSpelling(f, old *donav1.FlagRule) {
+	if len(old.Values) == 0 || slices.EqualFunc(f.Values, old.Values, sameSpelling) {
+		return
+	}
 	stored, taken := map[string][]*donav1.FlagValue{}, map[string]bool{}
 	for _, v := range old.Values {
 		key := flagrule.Canonical(v.Json)

@@ -222,5 +222,7 @@ func (p *plan) prepare(ctx context.Context, req *donav1.StartRolloutRequest) (*r
 			Schedule: req.Schedule, StepSeconds: req.StepSeconds,
 		}
 	}
+	p.pluginCalls.Lock()
+	defer p.pluginCalls.Unlock()
 	return p.Rollouts.Prepare(ctx, req)
 }

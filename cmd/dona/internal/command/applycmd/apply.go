@@ -4,6 +4,7 @@ package applycmd
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -75,9 +76,19 @@ func withFiles(a *cliapp.App, cmd *cobra.Command, o *applyOptions, do func(*clia
 		return err
 	}
 	return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
-		c.SetDefaultTimeout(cmd, time.Minute) // one call covers all services
+		c.SetDefaultTimeout(cmd, defaultTimeout(o.request.Files))
 		return do(c, donav1.NewDeclarativeClient(c.GRPC))
 	})
+}
+
+// defaultTimeout grows with the files, because one call covers all services.
+func defaultTimeout(files []*donav1.ServiceFile) time.Duration {
+	const linesPerMinute, hostLimit = 5000, 10 * time.Minute
+	lines := 0
+	for _, f := range files {
+		lines += strings.Count(f.Content, "\n")
+	}
+	return min(time.Duration(1+lines/linesPerMinute)*time.Minute, hostLimit)
 }
 
 func applyCommand(a *cliapp.App, watch WatchFunc) *cobra.Command {
@@ -99,7 +110,7 @@ A document with "regions" is applied first, and checked as by "dona region set":
 cut off or release callers, the command lists them, changes nothing and exits 4.
 
 --dry-run evaluates the files' checks instead. To preview the changes, use dona diff. The
-default --timeout of both commands is one minute.`,
+default --timeout of both commands is one minute, and up to ten for large files.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := dryRun.Validate(); err != nil {
 				return err
@@ -110,7 +121,7 @@ default --timeout of both commands is one minute.`,
 				}
 				reply, err := cliapp.Call(c, "apply", client.Apply, &o.request)
 				if err != nil {
-					return err
+					return withOutcome(err)
 				}
 				if err := showChanges(a, printerOf(a, c, reply), reply, unchanged, render.Applied); err != nil {
 					return err
@@ -186,6 +197,19 @@ code is 3 if a file is invalid. The command is not available on Windows.`,
 	o.addFiles(cmd)
 	cmd.Flags().Lookup("prune").Usage = "require the files to define every flag and segment that they refer to"
 	return cmd
+}
+
+// withOutcome adds to the error of an apply that may have ended after some of its transactions.
+func withOutcome(err error) error {
+	failed, ok := errors.AsType[*cliapp.Error](err)
+	if !ok {
+		return err
+	}
+	switch failed.Kind {
+	case "DEADLINE_EXCEEDED", "UNAVAILABLE", "AWAY", "INTERNAL":
+		failed.Message += "; the files may be partly applied, and dona diff shows what remains"
+	}
+	return failed
 }
 
 const unchanged = "nothing was changed"
