@@ -85,13 +85,19 @@ func factValue(key, value string) string {
 	return spaced(value)
 }
 
+// unknownBeginning is the start of a gap that may reach back to any time, in Unix milliseconds.
+const unknownBeginning = 1
+
 func instant(unixMS string) string {
 	ms, err := strconv.ParseInt(unixMS, 10, 64)
 	if err != nil {
 		return unixMS
 	}
-	if ms == 0 {
+	switch ms {
+	case 0:
 		return "not set"
+	case unknownBeginning:
+		return "an unknown time"
 	}
 	return time.UnixMilli(ms).UTC().Format(time.DateTime) + " UTC"
 }

@@ -150,16 +150,19 @@ func (w *wording) deploymentEnd() {
 
 // transition leaves the figures to the entry's detail, since the reason has those that decided.
 func (w *wording) transition() {
-	if w.rest["deferred"] != "" {
+	deferred := w.rest["deferred"] != ""
+	if deferred {
 		w.Title = choose(w.rest["deferred"] == "ABORTED", "Abort deferred", "Rollback deferred")
 	}
 	reason, from, to := w.rest["reason"], w.rest["from_percent"], w.rest["percent"]
 	if reason == "" {
 		return
 	}
-	if w.Summary = reason; w.kind == "rollout.step" {
+	moved := from != "" && from != to && !deferred // a deferred rollback changes only the weights
+	w.Summary = reason
+	if w.kind == "rollout.step" {
 		w.Summary = "Moved to " + to + "%: " + reason
-	} else if from != "" && from != to {
+	} else if moved {
 		w.say(reason, fmt.Sprintf("the canary went from %s%% to %s%% of the traffic", from, to))
 	}
 	clear(w.rest)

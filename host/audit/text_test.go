@@ -35,14 +35,15 @@ func shownParts(text *donav1.AuditText) []string {
 
 func TestEntriesInWords(t *testing.T) {
 	for entry, want := range map[string]string{
-		"flag.set flag=f action=update changed=disabled rollout_percent=0":                                  "Flag enabled | f: now enabled",
-		"flag.set flag=f action=revert changed=rollout_percent,rules previous_percent=5 rollout_percent=10": "Flag reverted | f: percentage from 5% to 10%; rules changed; still enabled",
-		"flag.set flag=f disabled=true rollout_percent=25 default_variant=false":                            "Flag changed | f: disabled | Default variant false | Percentage 25%",
-		"flag.set flag=segment:staff action=create rules=1 rules_sha256=ab type=bool":                       "Segment created | staff | Rules 1",
-		"policy.set changed=cross_boundary,residency allowed_regions=a,b":                                   "Policy changed | Calls across boundaries are now forbidden; allowed regions are now a, b",
-		"region.set region=zurich boundary=ch previous_boundary=eu":                                         "Region changed | zurich: boundary from eu to ch",
-		"total.change change_kind=boundary.exception service=web granted=true":                              "Copy of a change of the rules: Boundary exception granted | Calls to web may cross boundaries",
-		"rollout.hold deferred=ABORTED reason=waiting percent=5 from_percent=5":                             "Abort deferred | waiting",
+		"flag.set flag=f action=update changed=disabled rollout_percent=0":                                                                                                "Flag enabled | f: now enabled",
+		"flag.set flag=f action=revert changed=rollout_percent,rules previous_percent=5 rollout_percent=10":                                                               "Flag reverted | f: percentage from 5% to 10%; rules changed; still enabled",
+		"flag.set flag=f disabled=true rollout_percent=25 default_variant=false":                                                                                          "Flag changed | f: disabled | Default variant false | Percentage 25%",
+		"flag.set flag=segment:staff action=create rules=1 rules_sha256=ab type=bool":                                                                                     "Segment created | staff | Rules 1",
+		"policy.set changed=cross_boundary,residency allowed_regions=a,b":                                                                                                 "Policy changed | Calls across boundaries are now forbidden; allowed regions are now a, b",
+		"region.set region=zurich boundary=ch previous_boundary=eu":                                                                                                       "Region changed | zurich: boundary from eu to ch",
+		"total.change change_kind=boundary.exception service=web granted=true":                                                                                            "Copy of a change of the rules: Boundary exception granted | Calls to web may cross boundaries",
+		"rollout.hold deferred=ABORTED reason=waiting percent=0 from_percent=5":                                                                                           "Abort deferred | waiting",
+		"residency.gap reason=older_host caller=- caller_region=- count=1 longest_ms=0 instance=- boundary=- risk=- first_ms=1 last_ms=86400000 from_ms=1 to_ms=86400000": "Gap in the residency record | From an unknown time | To 1970-01-02 00:00:00 UTC | Older host   Calls may have left a boundary unknown 1",
 		"plugin.reload name=p":                 "Plugin reload requested | Name p",
 		"token.create not_after_ms=86400000":   "Bootstrap token created | Expires 1970-01-02 00:00:00 UTC",
 		"last_resort.begin healthy_before=a,b": "Last resort begin | Healthy before a, b",

@@ -68,7 +68,9 @@ func (w *wording) gaps() {
 			risk = "Only totals are affected"
 		}
 		var length string
-		if g.ToMS > g.FromMS {
+		if g.FromMS == unknownBeginning {
+			length = "unknown"
+		} else if g.ToMS > g.FromMS {
 			length = (time.Duration(g.ToMS-g.FromMS) * time.Millisecond).Round(time.Second).String()
 		}
 		caller := g.Caller + choose(g.Instance == "", "", " at "+g.Instance)

@@ -48,7 +48,7 @@ func availableProxies(counts *controlplanev1.ProxyCounts) (parts []string) {
 		parts = append(parts, fmt.Sprintf("%d of them banned at a site", n))
 	}
 	if n := counts.GetByUse()["UNASSIGNED"]; n > 0 {
-		parts = append(parts, fmt.Sprintf("%d unassigned", n))
+		parts = append(parts, fmt.Sprintf("%d healthy but assigned to no gateway", n))
 	}
 	_, unused := unusedProxies(counts)
 	return append(parts, unused...)

@@ -151,7 +151,7 @@ func (s Style) variants(reply *donav1.StatusReply) []string {
 			abandoned = append(abandoned, fmt.Sprintf("%s: %d abandoned by the caller, not counted in REQUESTS", Clean(variant), n))
 		}
 	}
-	return slices.Concat(t.lines(s), boundarySplits(reply.GetTraffic()), abandoned)
+	return slices.Concat(t.lines(s), overriddenWeights(reply.GetTraffic(), c.GetWeights()), boundarySplits(reply.GetTraffic()), abandoned)
 }
 
 // Percent formats basis points (hundredths of a percent) without trailing zeros.
