@@ -91,6 +91,13 @@ func unknownEnums(t *testing.T, f *fleet) {
 				return err
 			},
 		},
+		"ListProxies": {
+			&controlplanev1.ListProxiesRequest{Use: controlplanev1.ProxyStatus_USE_BANNED},
+			func(m proto.Message) error {
+				_, err := f.pools.ListProxies(ctx(t), m.(*controlplanev1.ListProxiesRequest))
+				return err
+			},
+		},
 		"UpdateProxy": {
 			&controlplanev1.UpdateProxyRequest{ProxyId: unchecked.Proxies[0].Proxy.ProxyId, Action: controlplanev1.UpdateProxyRequest_ACTION_DISABLE},
 			func(m proto.Message) error {

@@ -71,7 +71,11 @@ func check(releasedDir, currentDir string) (breaks []string, err error) {
 
 // supported returns the patterns of the packages that a release's manual supports.
 func supported(dir string) (patterns []string, err error) {
-	guide := filepath.Join(dir, "docs/services/go.md")
+	pages, _ := filepath.Glob(filepath.Join(dir, "docs/*/go*.md")) // its path differs between releases
+	if len(pages) != 1 {
+		return nil, fmt.Errorf("%s must have one page about the Go SDK, got %q", dir, pages)
+	}
+	guide := pages[0]
 	text, err := os.ReadFile(guide)
 	if err != nil {
 		return nil, err

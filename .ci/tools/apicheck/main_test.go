@@ -11,10 +11,10 @@ import (
 // module writes a module whose manual supports sdk/plugin, with some files replaced.
 func module(t *testing.T, changed map[string]string) string {
 	files := map[string]string{
-		"go.mod":                "module m\n",
+		"go.mod":              "module m\n",
 		"docs/services/go.md": "| [`sdk/plugin`](../../sdk/plugin) | Write a plugin |\n",
-		"sdk/plugin/p.go":       "package p\nconst SDKVersion = `1`\nfunc Serve() {}\n",
-		"host/p.go":             "package p\nfunc Run() {}\n",
+		"sdk/plugin/p.go":     "package p\nconst SDKVersion = `1`\nfunc Serve() {}\n",
+		"host/p.go":           "package p\nfunc Run() {}\n",
 	}
 	for _, dir := range exposed {
 		files[dir[len("./"):]+"/p.go"] = "package p\ntype T struct{ Field int }\n"

@@ -105,7 +105,7 @@ var flagGroups = map[string][]helpGroup{
 	},
 	"dona apply": {
 		{"Files", "file exclude reason expected-revision"},
-		{"Confirmations", "prune enable disable force release-callers"},
+		{"Confirmations", "prune enable force release-callers"},
 		{"Rollouts", "wait supersede retry dry-run run"},
 	},
 	"dona rollout start": {

@@ -94,6 +94,7 @@ func repairRunUnit(text string) (repaired string, ok bool) {
 	if strings.Contains(command, "=/usr/bin/dona ") {
 		text = strings.Replace(text, "\n\n[Service]\n", "\n"+requiresProgram+"\n[Service]\n", 1)
 	}
+	text = strings.Replace(text, "/guides/release.md\n", "/deploy/systemd.md\n", 1) // the manual's page
 	text = strings.Replace(text, oldRestartComment, restartComment, 1)
 	return strings.Replace(text, oldRestartRule, restartRule, 1), true
 }
