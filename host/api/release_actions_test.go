@@ -95,7 +95,7 @@ var releaseStates = []struct {
 	{"paused", func(r stagedRelease) {
 		r.begin()
 		r.must(donav1.ControlRolloutRequest_ACTION_PAUSE)
-	}, "v2=10 v1=90", "Resume|Cancel the release of v2|Promote|Skip to the next step|Roll back"},
+	}, "v2=10 v1=90", "Resume|Abort|Promote|Skip to the next step|Roll back"},
 	{"canary stopped", func(r stagedRelease) {
 		r.begin()
 		r.stopVariant("v2")
@@ -224,6 +224,50 @@ func checkTraffic(r stagedRelease, want string) {
 	traffic := r.status(r.service).Traffic
 	if sharesOf(traffic) != want || !proto.Equal(list.Services[0].Traffic, traffic) {
 		r.t.Errorf("the split is %v in the status and %v in the list, want %q", traffic, list.Services[0].Traffic, want)
+	}
+}
+
+func TestAbortDescribesWhatHappensToTheCanary(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name    string
+		standby *uint32
+		effect  string
+	}{
+		{"kept", nil, "v2 keeps running and is not quarantined"},
+		{"retired", new(uint32(600)), "v2 is retired and dona run stops its instances"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			r := stagedRelease{newEdge(t, withHeartbeat(time.Hour)), "web", map[string]held{}}
+			r.run("v1", "v2")
+			req := of("web", 3600)
+			req.StandbySeconds = c.standby
+			fatal(t, r.start(req))
+			r.until("web", donav1.RolloutStatus_STATE_PROGRESSING)
+			offers := r.offers().Actions
+			abort := offers[slices.IndexFunc(offers, func(a *donav1.ReleaseAction) bool { return a.Label == "Abort" })]
+			if !strings.Contains(abort.Effect, c.effect) {
+				t.Errorf("the effect is %q, want %q", abort.Effect, c.effect)
+			}
+			fatal(t, r.take(abort))
+			_, err := r.control("web", donav1.ControlRolloutRequest_ACTION_LIFT_QUARANTINE, "v2")
+			if strings.Contains(abort.Effect, "dona rollout lift web v2") != (err == nil) {
+				t.Errorf("the effect is %q, but a lift returns %v", abort.Effect, err)
+			}
+		})
+	}
+}
+
+func TestAdviceSuitsAStoppedAndAnUnhealthyVersion(t *testing.T) {
+	t.Parallel()
+	r := stagedRelease{newEdge(t, withHeartbeat(time.Hour)), "web", map[string]held{}}
+	r.run("v1")
+	r.begin()
+	r.must(donav1.ControlRolloutRequest_ACTION_PROMOTE_ALL)
+	r.stopVariant("v2")
+	if summary := r.status("web").Rollout.Summary.String(); !strings.Contains(summary, "Start or repair v2") {
+		t.Errorf("the summary is %s", summary)
 	}
 }
 

@@ -1,5 +1,6 @@
-import { useLayoutEffect, useState } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { type ApiError, call, type Method, type Reply, type Request } from "./api";
+import { useHistoryState } from "./router";
 import { Store } from "./store";
 
 export type Query<T> = { data?: T; error?: ApiError };
@@ -75,10 +76,18 @@ export function usePagedQuery<M extends PagedMethod>(
   intervalMs?: number,
 ) {
   const key = JSON.stringify(request);
-  const [visited, setVisited] = useState({ key, tokens: [] as string[] });
-  useLayoutEffect(() => setVisited({ key, tokens: [] }), [key]);
-  const tokens = visited.key === key ? visited.tokens : [];
-  const query = useQuery(method, { ...request, page_size: size, page_token: tokens.at(-1) }, intervalMs);
+  // Lists that share a page differ in their method or in the fields of their request.
+  const [visited, setVisited] = useHistoryState(`${method} ${Object.keys(request)}`, { key, tokens: [] as string[] });
+  useLayoutEffect(() => {
+    if (visited.key !== key && visited.tokens.length) setVisited({ key, tokens: [] });
+  }, [key]);
+  const wanted = visited.key === key ? visited.tokens : [];
+  const latest = useQuery(method, { ...request, page_size: size, page_token: wanted.at(-1) }, intervalMs);
+  // The old page stays until the new one arrives, because an empty list would lose the scroll position and the focus.
+  const shown = useRef({ key, tokens: wanted, query: latest });
+  const arrived = latest.data || latest.error;
+  if (arrived || shown.current.key !== key) shown.current = { key, tokens: wanted, query: latest };
+  const { tokens, query } = shown.current;
   const next = query.data?.next_page_token;
   const paging: Paging = {
     index: tokens.length,

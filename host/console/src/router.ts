@@ -1,3 +1,4 @@
+import { useState } from "preact/hooks";
 import { signIn } from "./session";
 import { Store, useStore } from "./store";
 
@@ -20,10 +21,20 @@ export function useParam(name: string): [string, (value: string) => void] {
     const { path, params } = read();
     if (value) params.set(name, value);
     else params.delete(name);
-    history.replaceState(null, "", `#/${path}${params.size ? `?${params}` : ""}`);
+    history.replaceState(history.state, "", `#/${path}${params.size ? `?${params}` : ""}`);
     route.set(read());
   };
   return [useStore(route).params.get(name) ?? "", set];
+}
+
+/** State that is kept in the browser's history entry, so that it survives Back and a reload. */
+export function useHistoryState<T>(name: string, initial: T): [T, (value: T) => void] {
+  const [value, setValue] = useState<T>(history.state?.[name] ?? initial);
+  const set = (next: T) => {
+    history.replaceState({ ...history.state, [name]: next }, "");
+    setValue(next);
+  };
+  return [value, set];
 }
 
 export const serviceLink = (service = "") => `#/services/${service}`;

@@ -62,6 +62,11 @@ step("says what changed, and finds each of the words that it shows", async () =>
   await until(async () => (await titles()).join() === "Region changed");
 });
 
+step("points to From and To when a search for an entry's time finds nothing", async () => {
+  await search(await page.evaluate(() => new Date().toLocaleString()));
+  await sees("Use From and To to select a period");
+});
+
 step("shows call totals as a table, and downloads the calls that left a boundary", async () => {
   await startVariant("web", "v1", (_, response) => response.end());
   await post("ControlPlane/SetServicePolicy", { service: "web", cross_boundary: true });

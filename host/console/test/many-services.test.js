@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { after, before } from "node:test";
-import { card, link, openBrowser, page, sees, step } from "./page.js";
+import { button, card, link, openBrowser, page, sees, step } from "./page.js";
 import { dona, serve, start, startHost, status, stopAll, until } from "./rig.js";
 
 const names = Array.from({ length: 1100 }, (_, i) => `service-${String(i).padStart(4, "0")}`);
@@ -43,6 +43,53 @@ step("lists the last service as needing attention, without loading the others", 
   assert.equal(await card("Needs attention").getByRole("link").count(), 1);
   assert.ok(received.size < names.length / 10, `the page loaded ${received.size} services`);
   await page.unrouteAll({ behavior: "wait" });
+});
+
+step("keeps the rows, the scroll position and the focus while the next page loads", async () => {
+  const next = button("Next", card("Services"));
+  const [requested, released] = [Promise.withResolvers(), Promise.withResolvers()];
+  await page.route("**/ListServiceSummaries", async (route) => {
+    if (route.request().postDataJSON().page_token) {
+      requested.resolve();
+      await released.promise;
+    }
+    await route.continue();
+  });
+  await next.focus();
+  const scrolled = await page.evaluate(() => scrollY);
+  assert.ok(scrolled > 0);
+  await page.keyboard.press("Enter");
+  await requested.promise;
+  const whileLoading = [await link(names[0]).count(), await page.evaluate(() => scrollY)];
+  released.resolve();
+  assert.deepEqual(whileLoading, [1, scrolled]);
+  await sees("26–50 of 1,100");
+  await page.unrouteAll({ behavior: "wait" });
+  await page.keyboard.press("Enter");
+  await sees("51–75 of 1,100");
+});
+
+step("returns to the same page after Back and a reload, and to the first for another filter", async () => {
+  await link(names[50]).click();
+  await card("Services").waitFor({ state: "detached" });
+  await page.goBack();
+  await sees(names[50], card("Services"));
+  await page.reload();
+  await sees("51–75 of 1,100");
+  await page.getByLabel("Filter services").fill("service-00");
+  await sees("1–25 of 100");
+  await page.getByLabel("Filter services").fill("");
+  await sees("1–25 of 1,100");
+});
+
+step("keeps the focus on a button that reaches the end of the list", async () => {
+  await button("Next", card("Services")).click();
+  await sees("26–50 of 1,100");
+  const previous = button("Previous", card("Services"));
+  await previous.press("Enter");
+  await sees("1–25 of 1,100");
+  assert.ok(await previous.isDisabled());
+  assert.ok(await previous.evaluate((element) => element.matches(":focus")));
 });
 
 step("finds the last service by its name", async () => {

@@ -6,30 +6,32 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/units"
 	"github.com/dodona-project/dodona/host/release/records"
+	"github.com/dodona-project/dodona/host/release/variants"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // This file describes what an action would do, from the state after it was tried.
 
-// transitionEffect takes the canary of another rollout that the action also ends, if there is one.
-func transitionEffect(s State, event Event, cancelled string, traffic *donav1.TrafficSplit) string {
+// transitionEffect takes the rollout after the action, as a state and as a record.
+func transitionEffect(s State, event Event, after *statev1.Rollout, traffic *donav1.TrafficSplit) string {
 	canary, split := s.Plan.Canary, describeTraffic(traffic)
 	var ending string
-	if cancelled != "" {
-		ending = "The rollout of " + cancelled + " ends. "
+	if after.CancelledVariant != "" {
+		ending = "The rollout of " + after.CancelledVariant + " ends. "
 	}
 	switch {
 	case s.deferred == RolledBack:
 		const format = "%s%s cannot serve all callers, so the rollback waits until you start or repair it. Until then, %s %s is quarantined when the rollback completes."
 		return fmt.Sprintf(format, ending, s.Plan.Stable, split, canary)
 	case s.deferred == Aborted:
-		return fmt.Sprintf("%s cannot serve all callers, so the abort waits until you start or repair it. Until then, %s", s.Plan.Stable, split)
+		const format = "%s cannot serve all callers, so the abort waits until you start or repair it. Until then, %s When the abort completes, %s"
+		return fmt.Sprintf(format, s.Plan.Stable, split, abortedCanary(after.Spec))
 	case event == Rollback:
 		const format = "%sAfterwards, %s %s is quarantined: it gets no more requests, also from flags, and dona run stops its instances. Changes to your data, such as migrations, are not undone."
 		return fmt.Sprintf(format, ending, split, canary)
 	case event == WasAborted:
-		return fmt.Sprintf("Afterwards, %s %s is not quarantined, so flags can still route to it.", split, canary)
+		return fmt.Sprintf("Afterwards, %s %s", split, abortedCanary(after.Spec))
 	case event == Promote:
 		return "The remaining steps and checks are skipped. Afterwards, " + split
 	case event == Stepped:
@@ -42,6 +44,15 @@ func transitionEffect(s State, event Event, cancelled string, traffic *donav1.Tr
 		return fmt.Sprintf("If its checks still pass, %s advances to %s%% of the traffic.", canary, units.Percent(s.Plan.step(s.Step+1).GetBasisPoints()))
 	}
 	return "The rollout continues from its current step."
+}
+
+// abortedCanary describes what happens to the canary after an abort.
+func abortedCanary(spec *donav1.StartRolloutRequest) string {
+	if !variants.Retires(spec) {
+		return spec.CanaryVariant + " keeps running and is not quarantined, so flags can still route to it."
+	}
+	const format = "%[1]s is retired and dona run stops its instances, unless it is still required, such as by a flag. To release it again, first run: dona rollout lift %[2]s %[1]s"
+	return fmt.Sprintf(format, spec.CanaryVariant, spec.Service)
 }
 
 func weightsEffect(latest *statev1.Rollout, traffic *donav1.TrafficSplit) string {

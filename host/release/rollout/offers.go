@@ -107,7 +107,7 @@ func (o Offers) perform(tx store.Tx, actor string, action *donav1.ReleaseAction,
 	}
 	state, err := stateOf(after)
 	action.Deferred = state.deferred != 0
-	action.Effect = transitionEffect(state, event, after.CancelledVariant, action.Traffic)
+	action.Effect = transitionEffect(state, event, after, action.Traffic)
 	return fmt.Sprint(event, state.Phase, state.deferred, state.Step, []string{state.Plan.Stable, state.Plan.Canary}), err
 }
 

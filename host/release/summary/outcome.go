@@ -289,7 +289,7 @@ func (in *Input) describeRollback() string {
 	case breached >= 0:
 		return outcome + ", because it failed " + checkNamed(in.Status.Analysis[breached].Name)
 	case r.Crashes > 0:
-		return outcome + ", because it crashed"
+		return outcome + ", because it crashed or failed its health check"
 	}
 	return outcome
 }
@@ -363,7 +363,7 @@ func (in *Input) noInstance() *finding {
 		f.level, f.now = warning, []string{"Requests fail over to " + other + ", unless the last resort is turned off"}
 		if records.WhyBarred(in.History, other) != "" {
 			f.level, f.failing = failed, true
-			f.now = []string{other + " gets no requests unless you go back to it", "Start " + variant + " again, or release another version"}
+			f.now = []string{other + " gets no requests unless you go back to it", "Start or repair " + variant + ", or release another version"}
 		}
 		// After a switch, such as a return to an earlier version, the other one is what the operator has left.
 		if in.Rollout.StepStartedMs != 0 {
@@ -371,7 +371,7 @@ func (in *Input) noInstance() *finding {
 		}
 	default:
 		f.failing = true
-		f.now = []string{"Start " + variant + " again, or release another version"}
+		f.now = []string{"Start or repair " + variant + ", or release another version"}
 	}
 	return f
 }

@@ -178,7 +178,7 @@ func (m *Manager) TrackRollout(tx store.Tx, r *statev1.Rollout, end Ending) erro
 		if outcome == rolledBack && end.WasDeferred && r.GetWithdrawnShare() == units.FullShare {
 			canary.MinCapacityPercent = minCapacity // stable is only just starting
 		}
-		if !spec.GetAuto() && spec.StandbySeconds == nil {
+		if !Retires(spec) {
 			return
 		}
 		if outcome == aborted || outcome == superseded {
@@ -221,6 +221,11 @@ func (m *Manager) TrackRollout(tx store.Tx, r *statev1.Rollout, end Ending) erro
 		return err
 	}
 	return m.startWatch(tx, r, end.Forced)
+}
+
+// Retires reports whether a rollout retires the variant that it replaces, or its canary after an abort.
+func Retires(spec *donav1.StartRolloutRequest) bool {
+	return spec.GetAuto() || spec.StandbySeconds != nil
 }
 
 // Queue makes a variant wait for an automatic rollout.

@@ -102,7 +102,7 @@ func TestHeadlineNamesTheCrashesOfACanary(t *testing.T) {
 		s.sendTraffic(6*time.Minute, always)
 		s.awaitSummary(0, "warning: v2 has crashed once")
 		s.crashOnce(canary)
-		s.awaitSummary(0, "failed: v2 was rolled back, because it crashed")
+		s.awaitSummary(0, "failed: v2 was rolled back, because it crashed or failed its health check")
 	})
 }
 

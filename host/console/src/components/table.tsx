@@ -1,7 +1,7 @@
 import type { ComponentChildren } from "preact";
-import { useState } from "preact/hooks";
 import { count, none } from "../format";
 import type { Paging } from "../query";
+import { useHistoryState } from "../router";
 import { Choice } from "./inputs";
 
 /** A column with a sortKey can be sorted: numbers start in descending order, and text in ascending order. */
@@ -37,8 +37,9 @@ export const pageSize = 25;
 
 /** A table that becomes a list on narrow screens. It pages rows that exceed pageSize. */
 export function Table<T>({ rows = [], columns, id, empty, sortedBy }: Props<T>) {
-  const [order, setOrder] = useState<Order>({ name: sortedBy });
-  const [wanted, setIndex] = useState(0);
+  const table = columns.map(([name]) => name).join();
+  const [order, setOrder] = useHistoryState<Order>(`order ${table}`, { name: sortedBy });
+  const [wanted, setIndex] = useHistoryState(`page ${table}`, 0);
   if (!rows.length) return <>{empty}</>;
   const last = Math.ceil(rows.length / pageSize) - 1;
   const index = Math.min(wanted, last);
@@ -93,6 +94,7 @@ export function Table<T>({ rows = [], columns, id, empty, sortedBy }: Props<T>) 
   );
 }
 
+/** The buttons use aria-disabled, because a disabled one would lose the focus on the first or last page. */
 export function Pager({ paging: { index, size, previous, next }, total }: { paging: Paging; total?: number }) {
   if (!previous && !next) return null;
   return (
@@ -102,10 +104,10 @@ export function Pager({ paging: { index, size, previous, next }, total }: { pagi
           ? `${count(index * size + 1)}–${count(Math.min(total, (index + 1) * size))} of ${count(total)}`
           : `Page ${index + 1}`}
       </span>
-      <button type="button" disabled={!previous} onClick={previous}>
+      <button type="button" aria-disabled={!previous} onClick={previous}>
         Previous
       </button>
-      <button type="button" disabled={!next} onClick={next}>
+      <button type="button" aria-disabled={!next} onClick={next}>
         Next
       </button>
     </footer>

@@ -117,7 +117,10 @@ function Log({ service }: { service: string }) {
               entries ? (
                 <Timeline entries={entries} linkRollouts />
               ) : (
-                <Empty title="No matching events">{page.paging.next && "Select Next to search older entries."}</Empty>
+                <Empty title="No matching events">
+                  {page.paging.next && "Select Next to search older entries. "}
+                  {query && "The search does not cover the time of an entry. Use From and To to select a period."}
+                </Empty>
               )
             }
           </Loaded>
