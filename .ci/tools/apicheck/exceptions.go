@@ -15,6 +15,8 @@ var unsupported = map[string][]string{
 // one only if the code in that release's user pages and examples still compiles. Empty the list
 // after a release.
 var accepted = map[string][]string{
+	// The manual says that a release can add RPCs.
+	"proto/dona/v1": {"FlagsClient.PasteIntoRule: added", "InsightsClient.GetReleaseActions: added"},
 	"sdk/dona": {
 		"(*Ingress).Table: removed",
 
