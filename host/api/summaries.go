@@ -151,7 +151,8 @@ func (v summaryViews) status(ctx context.Context, name string) (*donav1.ServiceS
 		outage, errs[2] = callerhealth.HasOutage(tx, name)
 		crossing, errs[3] = regions.RecentCrossing(tx, name)
 		built, err := v.c.Plane.Build(tx, name, nil)
-		if errs[4] = err; err == nil {
+		errs[4] = err
+		if err == nil {
 			reply.Config = built.Config
 			reply.Traffic, errs[4] = built.Traffic(tx)
 		}

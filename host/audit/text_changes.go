@@ -93,7 +93,8 @@ func (w *wording) flagChange() {
 	if percent != "" && percent != "0" && !slices.Contains(changed, "rollout_percent") {
 		w.rest["percentage"] = percent + "%"
 	}
-	if w.Summary = name; clauses != nil {
+	w.Summary = name
+	if clauses != nil {
 		w.Summary += ": " + strings.Join(clauses, "; ")
 	}
 }

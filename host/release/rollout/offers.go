@@ -120,7 +120,8 @@ func (o Offers) startChoices(tx store.ReadTx, service string, latest *statev1.Ro
 		return nil, err
 	}
 	start := &donav1.RolloutChoices{StableVariants: choices.Serving}
-	switch spec := latest.GetSpec(); {
+	spec := latest.GetSpec()
+	switch {
 	case latest.Deferred != 0 && records.Live(latest):
 		start.StableVariants = []string{spec.StableVariant}
 		if s.state.reinstated {

@@ -78,7 +78,8 @@ func InsertValues(before, selected, after string, values []string) (Insertion, e
 	}
 	result.AssumedUnit = len(c.head) == 0
 	result.Before = strings.TrimSpace(strings.TrimSpace(text[:c.start])+" "+opening) + " " + strings.Join(left, ",")
-	if result.After = strings.Join(right, ","); len(left) > 0 && len(right) > 0 {
+	result.After = strings.Join(right, ",")
+	if len(left) > 0 && len(right) > 0 {
 		result.After = "," + result.After
 	}
 	if rest := text[c.end:]; rest != "" {

@@ -52,7 +52,8 @@ func ResolveFiles(text string, read func(path string) ([]string, error)) (string
 		found = true
 		return read(path)
 	}}
-	if conditions := s.conditions(ruleForm); found {
+	conditions := s.conditions(ruleForm)
+	if found {
 		return strings.TrimSpace(FormatConditions(conditions...) + " " + s.rest), s.err
 	}
 	return text, nil
