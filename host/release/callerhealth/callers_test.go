@@ -75,13 +75,13 @@ func TestOutageAlarm(t *testing.T) {
 					time.Sleep(c.every)
 				}
 				if got := strings.Join(alarm.Texts(b.Alarms()), "; "); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
-					t.Errorf("got the alarms %q, want %q", got, c.want)
+					t.Errorf("got the alarms %v, want %v", got, c.want)
 				}
 				time.Sleep(2 * flushInterval)
 				b.Observe(calls(1, 0))
 				time.Sleep(3 * flushInterval)
 				if got := a.Alarms(); len(got) > 0 {
-					t.Errorf("got %q after the recovery", got)
+					t.Errorf("got %v after the recovery", got)
 				}
 			})
 		})
@@ -120,7 +120,7 @@ func TestLogIsBoundedAndExpires(t *testing.T) {
 		for _, want := range []int{maxListed, 0} {
 			h := explain(t, a, released{}, "")
 			if len(h.Callers) != want || len(h.Errors) != want || len(a.Alarms()) != min(want, 1) {
-				t.Errorf("got %d callers, %d errors and the alarms %q, want %d", len(h.Callers), len(h.Errors), a.Alarms(), want)
+				t.Errorf("got %d callers, %d errors and the alarms %v, want %d", len(h.Callers), len(h.Errors), a.Alarms(), want)
 			}
 			time.Sleep(callerTTL + time.Minute)
 		}
@@ -217,7 +217,7 @@ func TestDelayedCallersAreNoOutage(t *testing.T) {
 				a.Observe(calls(0, 5))
 				time.Sleep(time.Second)
 				if got := a.Alarms(); len(got) > 0 {
-					t.Fatalf("got %q after %d s with one broken caller", got, second)
+					t.Fatalf("got %v after %d s with one broken caller", got, second)
 				}
 			}
 			healthy.Calls = calls(0, 20).Calls

@@ -43,12 +43,12 @@ func TestAlarmStaysUntilSomethingCanServe(t *testing.T) {
 				}
 				time.Sleep(2 * time.Hour)
 				if h := explain(t, b, released{}, ""); len(a.Alarms()) != 1 || len(b.Alarms()) != 1 || !h.Failing {
-					t.Fatalf("after the callers gave up, got the alarms %q and %q, and %v", a.Alarms(), b.Alarms(), h)
+					t.Fatalf("after the callers gave up, got the alarms %v and %v, and %v", a.Alarms(), b.Alarms(), h)
 				}
 				serving.Store(new(c.recover(a)))
 				time.Sleep(reviewInterval + 2*flushInterval)
 				if h := explain(t, b, released{}, ""); len(a.Alarms())+len(b.Alarms()) > 0 || h.Failing {
-					t.Errorf("after the recovery, got the alarms %q and %q, and %v", a.Alarms(), b.Alarms(), h)
+					t.Errorf("after the recovery, got the alarms %v and %v, and %v", a.Alarms(), b.Alarms(), h)
 				}
 			})
 		})
@@ -65,7 +65,7 @@ func TestStoredOutageWithoutAlarmExpires(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if h := explain(t, a, released{}, ""); len(a.Alarms()) > 0 || h.Failing {
-			t.Errorf("got the alarms %q and %v", a.Alarms(), h)
+			t.Errorf("got the alarms %v and %v", a.Alarms(), h)
 		}
 	})
 }

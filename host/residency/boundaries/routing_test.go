@@ -185,7 +185,7 @@ func TestNetworksCheckEndpoints(t *testing.T) {
 		c.view(func(tx store.ReadTx) error {
 			alarms, err := c.plane.Misplaced(tx, 10)
 			if len(alarms) != 3 || !strings.HasPrefix(alarms[0].Text, "service pay: "+reason) {
-				c.t.Errorf("alarms: %q", alarms)
+				c.t.Errorf("alarms: %v", alarms)
 			}
 			return err
 		})
