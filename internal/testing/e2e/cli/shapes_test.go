@@ -41,7 +41,8 @@ func (s *sandbox) requireNoSecretIn(text string, paths ...string) {
 	s.Helper()
 	for _, path := range paths {
 		s.sh("grep -rqF '%s' %s", text, path)
-		s.mustPrint(1, "", "grep -rao '.\\{0,80\\}"+plantedSecret+"' "+path)
+		// A running host renames its temporary files, which grep then fails to open.
+		s.mustPrint(1, "", "grep --exclude='*.new' -rao '.\\{0,80\\}"+plantedSecret+"' "+path)
 	}
 }
 
