@@ -95,7 +95,7 @@ var releaseStates = []struct {
 	{"paused", func(r stagedRelease) {
 		r.begin()
 		r.must(donav1.ControlRolloutRequest_ACTION_PAUSE)
-	}, "v2=10 v1=90", "Resume|Abort|Promote|Skip to the next step|Roll back"},
+	}, "v2=10 v1=90", "Resume|Cancel the release of v2|Promote|Skip to the next step|Roll back"},
 	{"canary stopped", func(r stagedRelease) {
 		r.begin()
 		r.stopVariant("v2")

@@ -122,7 +122,7 @@ const first = { v1: 70, v2: 30 };
 const second = { v1: 30, v2: 70 };
 const forward = { Promote: ["PROMOTED", fresh], "Skip to the next step": ["PROGRESSING", second] };
 const rollBack = { "Roll back": ["ROLLED_BACK", old] };
-const abort = { Abort: ["ABORTED", old] };
+const cancel = { "Cancel the release of v2": ["ABORTED", old] };
 const deferred = ["HOLDING", fresh, "deferred"];
 
 /** Each state has the split that its servers see, and for each button the state and split that follow. */
@@ -130,19 +130,19 @@ const states = {
   pending: {
     stage: (r) => r.rollout("start", `--canary v2 --stable v1 ${steps}`),
     split: old,
-    actions: { Pause: ["PAUSED", old], ...rollBack, ...abort },
+    actions: { Pause: ["PAUSED", old], ...rollBack, Abort: ["ABORTED", old] },
   },
   progressing: {
     stage: (r) => r.begin(),
     split: first,
-    actions: { Pause: ["PAUSED", first], ...forward, ...rollBack, ...abort },
+    actions: { Pause: ["PAUSED", first], ...forward, ...rollBack, Abort: ["ABORTED", old] },
   },
   paused: {
     stage: (r) => r.begin().then(() => r.rollout("pause")),
     split: first,
     actions: {
       Resume: ["PROGRESSING", first],
-      ...abort,
+      ...cancel,
       ...forward,
       "Skip to the next step": ["PAUSED", second],
       ...rollBack,
@@ -153,12 +153,12 @@ const states = {
       await r.begin("--gate threshold --steps 30:1s:approve,70:1h,100 --no-traffic", "PAUSED");
     },
     split: first,
-    actions: { Approve: ["PROGRESSING", second], ...abort, ...forward, ...rollBack },
+    actions: { Approve: ["PROGRESSING", second], ...cancel, ...forward, ...rollBack },
   },
   holding: {
     stage: (r) => r.begin("--gate threshold --steps 30:1s,70:1h,100 --min-requests 1000000", "HOLDING"),
     split: first,
-    actions: { ...abort, Pause: ["PAUSED", first], ...forward, ...rollBack },
+    actions: { ...cancel, Pause: ["PAUSED", first], ...forward, ...rollBack },
   },
   promoted: {
     stage: (r) => r.promote(),

@@ -82,5 +82,5 @@ func (in *Input) control(kind donav1.ReleaseSummary_Action_Kind, label, verb str
 }
 
 func (in *Input) abort() *action {
-	return in.control(donav1.ReleaseSummary_Action_KIND_ABORT, "Abort", "abort")
+	return in.control(donav1.ReleaseSummary_Action_KIND_ABORT, "Cancel the release of "+in.canary(), "abort")
 }

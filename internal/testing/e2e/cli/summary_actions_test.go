@@ -267,7 +267,7 @@ func TestAllowingARolledBackVersionRemovesNoFix(t *testing.T) {
 			s.expectServing("v3")
 
 			s.release("v4", nil)
-			s.take(s.awaitHeadline("v4 has passed this step").labelled("Abort"))
+			s.take(s.awaitHeadline("v4 has passed this step").labelled("Cancel the release of v4"))
 			s.expectServing("v3")
 		})
 	}
