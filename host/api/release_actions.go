@@ -6,7 +6,6 @@ import (
 
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
-	"github.com/dodona-project/dodona/host/api/authz"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/release/rollout"
 	"github.com/dodona-project/dodona/host/store"
@@ -27,9 +26,8 @@ func (s *insightsServer) GetReleaseActions(ctx context.Context, req *donav1.GetR
 	if err != nil {
 		return nil, err
 	}
-	mayCall := func(method string) bool { return Policy[method].allows(authz.FromContext(ctx)) }
-	reply.Previewable = reply.Previewable && mayCall(donav1.Previews_CreatePreview_FullMethodName)
-	if !mayCall(donav1.ControlPlane_ControlRollout_FullMethodName) {
+	reply.Previewable = reply.Previewable && callerMay(ctx, donav1.Previews_CreatePreview_FullMethodName)
+	if !callerMay(ctx, donav1.ControlPlane_ControlRollout_FullMethodName) {
 		reply.ReadOnly, reply.Actions, reply.Start = true, nil, nil
 	}
 	if len(reply.Start.GetCandidates()) == 0 {

@@ -15,7 +15,7 @@ var unsupported = map[string][]string{
 // one only if the code in that release's user pages and examples still compiles. Empty the list
 // after a release.
 var accepted = map[string][]string{
-	// The manual says that a release can add RPCs.
+	// Only a type that implements one of these interfaces without embedding it is affected.
 	"proto/dona/v1": {"FlagsClient.PasteIntoRule: added", "InsightsClient.GetReleaseActions: added"},
 	"sdk/dona": {
 		"(*Ingress).Table: removed",

@@ -1,16 +1,20 @@
 // Browser tests of the page Audit, with calls through a real proxy.
 // Run them with: go test ./internal/testing/e2e/cli -run TestConsoleAudit
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { connect, createServer } from "node:net";
 import { after, before } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { unzipSync } from "fflate";
 import { button, confirm, field, inspect, link, open, openBrowser, origin, page, sees, signIn, step } from "./page.js";
 import { dona, enroll, sh, start, startHost, startVariant, stopAll, until } from "./rig.js";
 
-const { TEST_PROXY } = process.env;
+const { DONA_HOST, TEST_PROXY } = process.env;
 const timeline = () => page.locator(".timeline");
 const titles = () => timeline().locator("strong").allInnerTexts();
 const search = (text) => page.getByLabel("Search events").fill(text);
+let host;
 let token;
 let downloads = 0;
 
@@ -34,10 +38,30 @@ async function download() {
 
 const verify = (dir) => dona(`attest verify ${dir} --key cluster/data/attestation.pem --no-memory 2>&1 || [ $? = 11 ]`);
 
+/** Forwards connections to the host, except while it is cut. */
+async function startRelay() {
+  const [name, port] = DONA_HOST.split(":");
+  const clients = new Set();
+  let isCut = false;
+  const server = createServer((client) => {
+    if (isCut) return client.destroy();
+    const upstream = connect(port, name);
+    const close = () => [client, upstream].map((socket) => socket.destroy());
+    clients.add(client);
+    client.on("error", close).on("close", close).pipe(upstream).on("error", close).pipe(client);
+  });
+  await once(server.listen(0, "127.0.0.1").unref(), "listening");
+  function cut(value) {
+    isCut = value;
+    for (const client of clients) client.destroy();
+  }
+  return { address: `127.0.0.1:${server.address().port}`, cut };
+}
+
 before(async () => {
   process.env.DONA_IDENTITY = "cluster/admin/operator";
   await sh("dona-host init cluster");
-  await startHost("--config cluster/dona.yaml");
+  host = await startHost("--config cluster/dona.yaml");
   await openBrowser();
   await page.goto(origin);
   token = (await signIn("admin")).token;
@@ -126,4 +150,32 @@ step("uses no range while a field is invalid", async () => {
   await rejects("To must be between");
   await field("To").fill("2019-01-01T00:00");
   await rejects("From must not be after the end of the range");
+});
+
+step("fails a download that has crossings, and keeps their alarm over a restart", async () => {
+  const relay = await startRelay();
+  start(
+    "cut-off",
+    `dona --host ${relay.address} --identity id-web proxy --listen ${TEST_PROXY} --service web --region zurich`,
+  );
+  await until(async () => (await fetch(`http://${TEST_PROXY}/`)).ok);
+  relay.cut(true);
+  await post("ControlPlane/SetServicePolicy", { service: "web", cross_boundary: false });
+  await sleep(7000); // earlier calls count as a transition
+  for (let i = 0; i < 5; i++) assert.ok((await fetch(`http://${TEST_PROXY}/`)).ok);
+  relay.cut(false);
+  await open("");
+  await sees("without an exception");
+
+  await open("audit?service=web");
+  await until(async () => {
+    await assert.rejects(verify((await download()).dir), ({ stdout }) => /5 .*without an exception/.test(stdout));
+    return true;
+  });
+
+  await host.stop("SIGTERM");
+  await startHost("--config cluster/dona.yaml");
+  await open("");
+  await page.reload();
+  await sees("without an exception");
 });

@@ -1,6 +1,6 @@
 import { decodeBytes, decodeText } from "../api";
 import type { AuditEntry, EvidenceRef } from "../api.gen";
-import { evidenceTitle } from "../audit-titles";
+import { evidenceTitle } from "../evidence-title";
 import { capitalize, count, printable } from "../format";
 import { useQuery } from "../query";
 import { Badge, Loaded, type Tone } from "./layout";

@@ -1,5 +1,4 @@
 import type { AuditEntry, AuditRow, AuditText } from "../api.gen";
-import { entryTitle } from "../audit-titles";
 import { clock, day, num, printable } from "../format";
 import { flagLink, rolloutLink } from "../router";
 import { showDialog } from "./dialog";
@@ -9,7 +8,7 @@ import { Table } from "./table";
 
 export function showEntry(entry: AuditEntry) {
   showDialog(
-    `Audit entry ${entry.seq}: ${entryTitle(entry)}`,
+    `Audit entry ${entry.seq}: ${entry.text?.title}`,
     <>
       <EvidenceList entry={entry} />
       <Facts
@@ -71,7 +70,7 @@ export function Timeline({ entries, linkRollouts }: { entries: AuditEntry[]; lin
           <i class={tone(entry.kind ?? "")} />
           <div>
             <div class="row">
-              <strong>{entryTitle(entry)}</strong>
+              <strong>{entry.text?.title}</strong>
               <span class="note grow actor">
                 {entry.kind} · {entry.actor}
               </span>

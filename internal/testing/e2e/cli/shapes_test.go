@@ -41,8 +41,7 @@ func (s *sandbox) requireNoSecretIn(text string, paths ...string) {
 	s.Helper()
 	for _, path := range paths {
 		s.sh("grep -rqF '%s' %s", text, path)
-		// A running host renames its temporary files, which grep then fails to open.
-		s.mustPrint(1, "", "grep --exclude='*.new' -rao '.\\{0,80\\}"+plantedSecret+"' "+path)
+		s.mustPrint(1, "", "grep -rao '.\\{0,80\\}"+plantedSecret+"' "+path)
 	}
 }
 
@@ -93,6 +92,7 @@ func TestChangedShapeIsRolledBackWithoutItsData(t *testing.T) {
 	s.Write("notifications.json", strings.Join(notifications, "\n"))
 	s.Write("logs.txt", host.Output()+proxy.Output())
 	s.sh("dona status web --json >status.json; dona rollout report web --json >report.json; dona attest fetch web --evidence --out audit")
+	host.Kill() // a running host renames files while grep reads its directory
 	s.requireNoSecretIn(retypedPrice, "notifications.json", "status.json", "report.json", "audit", "cluster")
 	s.requireNoSecretIn("serving", "logs.txt")
 }
