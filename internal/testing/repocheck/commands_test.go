@@ -58,6 +58,9 @@ func TestDocumentedCommandsExist(t *testing.T) {
 			var command, flags []string
 			switch program {
 			case "make":
+				if slices.Contains(words, "-C") {
+					continue // another directory's Makefile
+				}
 				for _, w := range words[1:] {
 					if !strings.Contains(w, "=") && !strings.HasPrefix(w, "-") && !targets[w] {
 						t.Errorf("%s: %q: make has no target %s", page, line, w)
