@@ -218,7 +218,7 @@ func queryCodec(q *donav1.AnalysisQuery) codec {
 		{"initial_delay", duration(&q.InitialDelaySeconds, time.Second, maxStep), "Time to wait before the first measurement. Not for a `before-traffic` check."},
 		{"failure_limit", count(&q.FailureLimit).upTo(10_000), "How many breaching measurements each step tolerates. One more rolls the canary back. Default: `0`."},
 		{"skip_steps", count(&q.SkipSteps).within("fewer than the steps"), "Skips the check in this many steps at the start. Not for a `before-traffic` check. Default: `0`."},
-		{"after_promotion", secondsOrZero(&q.AfterPromotionSeconds, afterpromotion.MaxDuration), "How long a continuous check keeps running after the promotion. The old version is kept at least as long, and a breach rolls back. Default: `0s`."},
+		{"after_promotion", secondsOrZero(&q.AfterPromotionSeconds, afterpromotion.MaxDuration), "How long a continuous check keeps running after the promotion. The standby is kept at least as long, and a breach rolls back. Default: `0s`."},
 		{"when", enum(&q.When, "continuous", "each-step", "before-traffic").with(notNull), "Runs the check repeatedly, once in each step, or once before the canary gets any traffic. Default: `continuous`."},
 		{"advisory", boolean(&q.Advisory), "Records the result without affecting the rollout. To make the `compare` gate advisory, list `{name: " + comparegate.CheckName + ", provider: " + comparegate.Provider + ", advisory: true}`."},
 	}).then(func(v strict.Value) {

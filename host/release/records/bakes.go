@@ -29,7 +29,7 @@ func BakeObstacle(spec *donav1.StartRolloutRequest) string {
 }
 
 // NoOldVersion explains why a rolling update cannot bake.
-const NoOldVersion = "cannot be used with a rolling update, which does not keep the old version running: remove it from the rollout settings"
+const NoOldVersion = "cannot be used with a rolling update, which keeps no standby: remove it from the rollout settings"
 
 // BakeSeconds returns the bake time of a service's automatic rollouts. The template's own value takes
 // precedence over that of the endpoints.

@@ -154,7 +154,7 @@ func TestRollingUpdateCannotBake(t *testing.T) {
 			synced := &statev1.VariantHistory{Synced: map[string][]byte{"cluster": {1}}}
 			return cmp.Or(s.plane.PutVariantHistory(tx, web, synced), s.plane.PutRolloutTemplate(tx, web, s.spec()))
 		})
-		if !refusal.Is(err, refusal.Invalid) || !strings.Contains(err.Error(), "does not keep the old version") {
+		if !refusal.Is(err, refusal.Invalid) || !strings.Contains(err.Error(), "keeps no standby") {
 			t.Errorf("got %v", err)
 		}
 	})

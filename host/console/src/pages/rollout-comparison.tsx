@@ -76,14 +76,14 @@ export function SecondOpinions({ comparison }: { comparison: Comparison }) {
   );
 }
 
-/** What callers saw from the promotion until the old version stopped. */
+/** What callers saw from the promotion until the standby stopped. */
 export function AfterPromotion({ traffic, status }: { traffic: TrafficAfterPromotion; status: RolloutStatus }) {
   const rows: Row[] = [{ ...traffic.all, name: "All requests" }, ...(traffic.routes ?? [])];
   const used = rows.filter((row) => num(row.stable?.requests) + num(row.canary?.requests) > 0);
   if (used.length === 0 && !traffic.continues) return null;
   const period = duration(num(traffic.until_unix_ms) - num(traffic.promoted_unix_ms));
   const scope = traffic.continues
-    ? `${period} so far, and for as long as the old version is kept.`
+    ? `${period} so far, and for as long as the standby is kept.`
     : `The first ${period}.`;
   const isFailure = (symptom?: string) => symptom === "failure";
   return (

@@ -49,7 +49,7 @@ Without --difference, this accepts every test that regressed in the last run of
 the release's own tests. To accept only some, name them as 'check:tests:SUITE > TEST',
 or a whole suite as check:tests:SUITE.
 
-The difference "migration" declares that the previous version must get no requests
+The difference "migration" declares that the standby must get no requests
 after the promotion to find out whether it does better.`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {

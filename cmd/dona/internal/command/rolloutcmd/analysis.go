@@ -58,7 +58,7 @@ func (q *queryFlags) add(fl *pflag.FlagSet) {
 	fl.StringArrayVar(&q.delay, "initial-delay", nil, "time to wait before a check's first measurement, as `NAME=DURATION`")
 	fl.StringArrayVar(&q.failures, "failure-limit", nil, "breaching measurements to tolerate in each step, as `NAME=COUNT` (default 0)")
 	fl.StringArrayVar(&q.skip, "skip-steps", nil, "skip a check in the first COUNT steps, as `NAME=COUNT`")
-	fl.StringArrayVar(&q.afterPromotion, "after-promotion", nil, "keep a check running after the promotion, as `NAME=DURATION`; the old version is kept as long, and a breach rolls back")
+	fl.StringArrayVar(&q.afterPromotion, "after-promotion", nil, "keep a check running after the promotion, as `NAME=DURATION`; the standby is kept as long, and a breach rolls back")
 	fl.StringArrayVar(&q.when, "when", nil, "run a check once instead of repeatedly, as `NAME=WHEN`; WHEN is each-step or before-traffic")
 	fl.StringArrayVar(&q.advisory, "advisory", nil, "record the check `NAME`, but do not let it affect the rollout; compare names the built-in comparison; repeatable")
 	fl.StringVar(&q.file, "analysis-file", "", "JSON file with additional checks, - for stdin")

@@ -20,7 +20,7 @@ import (
 func deployCommand(a *cliapp.App) *cobra.Command {
 	cmd := cliapp.Group("deploy", "Start and watch deployments of a service",
 		deployStartCommand(a), deployStatusCommand(a), deployWatchCommand(a),
-		controlCommand(a, "deploy", "rollback", "Return all traffic to the previous variant and quarantine the new one", donav1.ControlRolloutRequest_ACTION_ROLLBACK))
+		controlCommand(a, "deploy", "rollback", "Return all traffic to stable or the standby, and quarantine the new one", donav1.ControlRolloutRequest_ACTION_ROLLBACK))
 	cmd.Example = "  dona deploy start checkout --release 7 --strategy blue-green --watch"
 	cmd.Long = `A deployment shifts traffic to a release from "dona release create". It starts no
 instances. The usual way to release is "dona run", which needs no deployment.`
@@ -50,7 +50,7 @@ func deployStartCommand(a *cliapp.App) *cobra.Command {
 		Long: `The deployment waits until the release's variant has an endpoint in each --region and none
 of another release, then shifts traffic:
 
-  blue-green  all traffic, once it has as many endpoints as the previous variant,
+  blue-green  all traffic, once it has as many endpoints as the stable variant,
               which stays on standby
   recreate    the same, but without a standby unless you pass --standby; the
               release may reuse the variant that serves

@@ -128,7 +128,7 @@ func promoteCommand(a *cliapp.App) *cobra.Command {
 			return sendControl(a, cmd, "promote", &donav1.ControlRolloutRequest{Service: args[0], Action: action, Reason: reason})
 		},
 	}
-	cmd.Flags().BoolVar(&all, "all", false, "skip the remaining steps and their checks, and send the old variants no further request; the promotion is marked unverified")
+	cmd.Flags().BoolVar(&all, "all", false, "skip the remaining steps and their checks, and send the standby no further request; the promotion is marked unverified")
 	cliapp.ReasonFlag(cmd, &reason)
 	return cmd
 }

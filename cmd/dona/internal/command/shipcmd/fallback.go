@@ -57,7 +57,7 @@ func (r *release) stopFallbacks(ctx context.Context) error {
 	request := &donav1.SetWeightsRequest{Service: r.service, Shares: shares, Reason: noFallbackReason}
 	_, err = cliapp.Call(r.conn, "weights of "+r.service, r.conn.Control.SetWeights, request)
 	if isPremature(err) {
-		r.app.Warnf("old versions keep running on any added machines: %v", err)
+		r.app.Warnf("the standby keeps running on any added machines: %v", err)
 		return nil
 	}
 	return err

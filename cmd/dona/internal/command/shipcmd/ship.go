@@ -105,10 +105,10 @@ Exit codes: 0 it serves through the proxy, 1 it failed or was rolled back, 7 sup
 	f.BoolVar(&o.applyEdits, "apply-edits", false, "release a new version if SERVICE.env or the flags of dona setup have changed since the stable version started")
 	f.StringVar(&o.variant, "variant", "", "`NAME` of the version (default: derived from its content and settings)")
 	f.StringVarP(&o.serviceFile, "file", "f", "", "service `FILE` to apply before the version starts: a path in the shipped files or on this machine, or - for stdin")
-	f.StringVar(&o.before, "before", "", "shell `COMMAND` to run once before the version starts, such as a migration; the old versions get no request after the promotion")
+	f.StringVar(&o.before, "before", "", "shell `COMMAND` to run once before the version starts, such as a migration; the standby gets no request after the promotion")
 	f.StringVar(&o.test, "test", "", "shell `COMMAND` that tests {url} and writes JUnit XML to {report}; it runs against both versions, with live data, before the first visitor")
-	f.StringVar(&o.skipChecks, "skip-checks", "", "promote the version as soon as it is healthy, send the old versions no further request, and record this `REASON`")
-	f.BoolVar(&o.noFallback, "no-fallback", false, "after the promotion, send the old versions no request, and stop them")
+	f.StringVar(&o.skipChecks, "skip-checks", "", "promote the version as soon as it is healthy, send the standby no further request, and record this `REASON`")
+	f.BoolVar(&o.noFallback, "no-fallback", false, "after the promotion, send no request to any standby, and stop it")
 	f.StringVar(&o.back, "back", "", "roll back to the version `NAME`, or without a name to the previous one, and start it if it has stopped")
 	f.Lookup("back").NoOptDefVal = previous
 	f.StringVar(&o.rolloutID, "rollout", "", "with --back, fail unless this is the `ID` of the service's newest rollout")

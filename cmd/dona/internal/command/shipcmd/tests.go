@@ -19,7 +19,7 @@ func (r *release) chooseTests(draft *ship.Draft) error {
 	switch {
 	case r.skipChecks != "":
 	case command != "" && stable == "" && !r.site.Joined():
-		r.note("the tests are skipped, because there is no old version to compare with")
+		r.note("the tests are skipped, because there is no stable version to compare with")
 	case command != "" && requested == "":
 		r.note("keep the --test command of " + stable + ", which has the same content")
 	case command == "":
