@@ -309,7 +309,7 @@ proto: buf ## generate Go code from the .proto files
 .PHONY: docs
 docs: ## generate the pages and tables in docs/reference, and the schema of service files
 	$(GO) run ./host/api/internal/apiref
-	UPDATE_DOCS=1 $(GO) test -count=1 -p 1 ./host ./host/config ./cmd/dona/internal/proxy ./cmd/proxy-gateway ./cmd/proxy-checker -run '^(TestReferenceTables|TestHost)$$'
+	UPDATE_DOCS=1 $(GO) test -count=1 -p 1 ./host ./host/config ./host/pool/poolconfig ./cmd/dona/internal/proxy ./cmd/proxy-{gateway,checker}{,/internal/settings} -run '^(TestReferenceTables|TestHost)$$'
 	UPDATE_DOCS=1 $(GO) -C cmd/dona-kube test -count=1 . -run '^TestReferenceTables$$'
 	UPDATE_SCHEMA=1 $(GO) test -count=1 ./host/api -run '^TestApplySchema$$'
 	UPDATE_DOCS=1 $(GO) test -count=1 ./cmd/dona/internal/cli -run '^TestThePageHasEveryCommand$$'

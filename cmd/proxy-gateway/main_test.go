@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -19,29 +18,9 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// TestReferenceTables also requires that the reference names every key of the file.
 func TestReferenceTables(t *testing.T) {
 	var help, none bytes.Buffer
 	run([]string{"-help"}, nil, &help, &none)
-	// What the parser allows, by what it says of keys that it does not know.
-	file := filepath.Join(t.TempDir(), "g.yaml")
-	if err := os.WriteFile(file, []byte("gateway: {x: 1, limits: {x: 1}, ejection: {x: 1}, upstreams: {x: 1}, clients: [{x: 1}]}\ncontrolPlane: {x: 1, tls: {x: 1}, gatewayTLS: {x: 1}}\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	var errs bytes.Buffer
-	run([]string{"-config", file, "-control-plane", "127.0.0.1:1", "-cluster-id", "c", "-worker-id", "w", "-instance-id", "i"}, nil, &none, &errs)
-	lists := regexp.MustCompile(`is not a setting \(allowed: ([^)]+)\)`).FindAllStringSubmatch(errs.String(), -1)
-	if len(lists) != 8 {
-		t.Errorf("%d lists of keys in\n%s", len(lists), errs.String())
-	}
-	documented := doctable.Section(t, doctable.Configuration, "### The gateway's file")
-	for _, m := range lists {
-		for key := range strings.SplitSeq(m[1], ", ") {
-			if !strings.Contains(documented, key) {
-				t.Errorf("%s does not have the key %s", doctable.Configuration, key)
-			}
-		}
-	}
 	doctable.Check(t, doctable.Configuration, "## proxy-gateway", doctable.OfHelp(help.String()))
 	doctable.Check(t, doctable.Metrics, "## proxy-gateway", metrictable.Of(t, metrics{}))
 }

@@ -1,4 +1,4 @@
-// Package doctable generates tables of the manual from a program's flags and metrics. Each program
+// Package doctable generates tables of the manual from a program's flags, keys and metrics. Each program
 // has a test that calls it, and make docs runs those tests with UPDATE_DOCS=1.
 package doctable
 
@@ -59,13 +59,6 @@ func Check(t *testing.T, page, heading string, want Table) {
 	if err := os.WriteFile(location(page), []byte(before+updated+after), 0o644); err != nil {
 		t.Fatal(err)
 	}
-}
-
-// Section returns the text between a heading and the next one.
-func Section(t *testing.T, page, heading string) string {
-	t.Helper()
-	_, section, _ := split(t, page, heading)
-	return section
 }
 
 func split(t *testing.T, page, heading string) (before, section, after string) {

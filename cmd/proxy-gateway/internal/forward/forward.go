@@ -97,7 +97,8 @@ const (
 	lingerBytes = 1 << 20         // that it may send meanwhile
 )
 
-func (l *Limits) defaults() {
+// SetDefaults fills in the limits that are not set.
+func (l *Limits) SetDefaults() {
 	set := func(d *time.Duration, or time.Duration) {
 		if *d <= 0 {
 			*d = or
@@ -177,7 +178,7 @@ type Server struct {
 
 // New returns a Server.
 func New(o Options) *Server {
-	o.Limits.defaults()
+	o.Limits.SetDefaults()
 	o.BanScope = cmp.Or(o.BanScope, ScopeSite)
 	dialer := *o.Dialer
 	dialer.DialAddr, o.Dialer = socket.Dial, &dialer

@@ -34,6 +34,16 @@ type Config struct {
 	Now func() time.Time // nil = time.Now
 }
 
+// SetDefaults fills in what is not set, except Failures, whose default depends on the proxy.
+func (c *Config) SetDefaults() {
+	c.Duration = cmp.Or(c.Duration, 10*time.Second)
+	c.MaxDuration = cmp.Or(c.MaxDuration, max(5*time.Minute, c.Duration))
+	c.MaxPercent = cmp.Or(c.MaxPercent, 100)
+	if c.Now == nil {
+		c.Now = time.Now
+	}
+}
+
 // Detector tracks the proxies of one gateway. It is safe for concurrent use.
 type Detector struct {
 	config  Config
@@ -92,12 +102,7 @@ type rotation struct {
 
 // New returns a Detector. members lists the IDs of a routing's proxies.
 func New(c Config, members func(*worker.Routing) []string) *Detector {
-	c.Duration = cmp.Or(c.Duration, 10*time.Second)
-	c.MaxDuration = cmp.Or(c.MaxDuration, max(5*time.Minute, c.Duration))
-	c.MaxPercent = cmp.Or(c.MaxPercent, 100)
-	if c.Now == nil {
-		c.Now = time.Now
-	}
+	c.SetDefaults()
 	return &Detector{
 		config: c, members: members,
 		records: map[key]*record{}, rotations: map[string]*rotation{}, streaks: map[key]*streak{},
