@@ -23,7 +23,7 @@ SERVERS    := redis-server redis-sentinel prometheus
 TEST_TOOLS := $(SERVERS) actionlint caddy check_http flake8 mypy pebble postgres protoc python3-aiohttp python3-certifi python3-django python3-grpcio python3-httpx python3-psycopg python3-psycopg2 python3-pymysql python3-redis python3-requests chromium curl danted gh git gunicorn influxd ip java jq microsocks nginx node npm openssl php promtool python3 ruby squid systemd-socket-activate tinyproxy tmux uwsgi_python3 valkey-sentinel valkey-server victoria-metrics
 KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager kubectl redis-server traefik victoria-metrics
 COMPAT_TOOLS := chromium curl ip openssl pebble prometheus python3 redis-server unshare
-DIST_TOOLS := curl git helm ip openssl redis-server rpm runc setpriv systemd-analyze umoci
+DIST_TOOLS := buildah busybox curl docker-registry git helm ip openssl redis-server rpm runc setpriv skopeo systemd-analyze umoci
 SHIP_TOOLS := curl dbus-daemon ip python3 setpriv systemd-analyze
 SETUP_TOOLS := chromium curl dbus-daemon git gunicorn ip openssl pebble python3-django setpriv systemd-analyze
 
@@ -124,9 +124,11 @@ test-kubernetes: ## test dona-kube and the Helm chart against a real API server
 	@TEST_MODULE=cmd/dona-kube .ci/test $@ -timeout 35m ./...
 
 .PHONY: test-kubelet
-test-kubelet: dist-quick ## release through the chart and the image on a real kubelet; requires root on Debian and cgroup v1
-	@.ci/install $(KUBE_TOOLS) containerd containernetworking-plugins kube-proxy kube-scheduler kubelet nft runc
-	$(GO) -C cmd/dona-kube test -v -count=1 -vet=off -timeout 30m -run '^TestKubelet$$' ./internal/e2e -dist '$(CURDIR)/$(CACHE)/dist'
+test-kubelet: dist-quick ## release, upgrade and restore with the chart and the image on a real kubelet; requires root on Debian and cgroup v1
+	@.ci/install $(KUBE_TOOLS) busybox containerd containernetworking-plugins kube-proxy kube-scheduler kubelet nft runc
+	previous=$$(.ci/compat packages); for test in TestKubelet TestKubeletUpgrade; do \
+	  $(GO) -C cmd/dona-kube test -v -count=1 -vet=off -timeout 30m -run "^$$test\$$" ./internal/e2e -dist '$(CURDIR)/$(CACHE)/dist' -previous "$$previous"; \
+	done
 
 .PHONY: race
 race: tools ## run the quick and the long tests with the race detector; requires a C compiler
@@ -174,7 +176,7 @@ compat: api-check ## open every release's saved data; run the previous one's gui
 test-dist: dist-quick ## install and run the packages and the image; requires root on Debian; RELEASE=1 uses the release compiler flags
 	@.ci/install $(DIST_TOOLS)
 	$(GO) -C .ci/dist test -count=1 -vet=off .
-	$(GO) -C .ci/dist test -count=1 -vet=off -timeout 25m $(TESTFLAGS) ./acceptance -dist '$(CURDIR)/$(CACHE)/dist'
+	$(GO) -C .ci/dist test -count=1 -vet=off -timeout 45m $(TESTFLAGS) ./acceptance -dist '$(CURDIR)/$(CACHE)/dist'
 
 .PHONY: test-setup
 test-setup: dist-quick ## follow docs/deploy/server.md with the deb, systemd and a test CA; requires root on Debian

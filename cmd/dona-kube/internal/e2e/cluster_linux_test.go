@@ -77,11 +77,11 @@ users: [{name: test, user: {token: admin}}]`)
 }
 
 func (c *cluster) startAPIServer() {
+	policyFlags := c.guideBlock("text", "--feature-gates")
 	c.apiServer = c.start("kube-apiserver", strings.Fields(`kube-apiserver --etcd-servers http://127.0.0.1:2379
 		--tls-cert-file api.crt --tls-private-key-file api.key --token-auth-file tokens.csv --authorization-mode RBAC
-		--feature-gates MutatingAdmissionPolicy=true --runtime-config admissionregistration.k8s.io/v1beta1=true
 		--service-account-key-file sa.key --service-account-signing-key-file sa.key
-		--service-cluster-ip-range 198.51.100.0/24 --service-account-issuer `+apiURL+" "+c.apiFlags)...)
+		--service-cluster-ip-range 198.51.100.0/24 --service-account-issuer `+apiURL+" "+policyFlags+c.apiFlags)...)
 	c.awaitOK(apiURL + "/readyz")
 }
 

@@ -61,7 +61,7 @@ wait $! # also reaps the orphans of containers`
 // rerunAsNode runs the tests as root in namespaces and cgroups of their own, and then
 // checks that the machine is unchanged.
 func rerunAsNode() (err error) {
-	for _, tool := range strings.Fields("containerd ctr etcd helm ip kube-apiserver kube-controller-manager kube-proxy kube-scheduler kubectl kubelet nft runc unshare " + cniDir + "/bridge") {
+	for _, tool := range strings.Fields("busybox containerd ctr etcd helm ip kube-apiserver kube-controller-manager kube-proxy kube-scheduler kubectl kubelet nft runc unshare " + cniDir + "/bridge") {
 		if _, err := exec.LookPath(tool); err != nil {
 			return errors.New("missing tool: " + tool)
 		}

@@ -16,8 +16,8 @@ func TestKubelet(t *testing.T) {
 	c := startNode(t)
 	c.write("values.yaml", c.guide("services"))
 	c.write("website.yaml", c.guide("proxy"))
-	c.follow("kubectl create namespace", "dist/dodona-*.tgz", c.artifact("dodona-*.tgz"),
-		"--set image.repository=registry.example.org/dodona", "-f website.yaml --timeout 10m")
+	c.useRelease(*dist)
+	c.follow("kubectl create namespace", "--wait", "--wait -f website.yaml --timeout 10m")
 	c.write("shop.yaml", strings.Join(c.guideManifests(), "---\n"))
 	c.run("kubectl apply -f shop.yaml")
 	const status = "kubectl -n shop rollout status deployment/checkout --timeout 10m"

@@ -40,7 +40,7 @@ func startNode(t *testing.T) *cluster {
 	} {
 		s.run("ip " + line)
 	}
-	c := startControlPlane(s, "--advertise-address "+nodeIP,
+	c := startControlPlane(s, "--kubelet-preferred-address-types InternalIP --advertise-address "+nodeIP,
 		"--controllers * --root-ca-file api.crt --service-account-private-key-file sa.key --flex-volume-plugin-dir flex")
 	c.start("kube-scheduler", strings.Fields("kube-scheduler --kubeconfig kubeconfig --secure-port 0 --leader-elect=false")...)
 	c.startContainerd()
@@ -48,6 +48,8 @@ func startNode(t *testing.T) *cluster {
 
 	c.write("kubelet.yaml", `apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
+authentication: {anonymous: {enabled: true}, webhook: {enabled: false}}
+authorization: {mode: AlwaysAllow}
 cgroupDriver: cgroupfs
 failCgroupV1: false
 failSwapOn: false
@@ -72,13 +74,7 @@ conntrack: {maxPerCore: 0, min: 0, tcpEstablishedTimeout: 0s, tcpCloseWaitTimeou
 	c.start("kube-proxy", "kube-proxy", "--config", "kube-proxy.yaml")
 	c.awaitOK("https://" + apiServiceIP + "/readyz")
 
-	c.check(os.Mkdir("/var/lib/volume", 0o755))
-	c.create("persistentvolumes", `metadata: {name: volume}
-spec:
-  capacity: {storage: 10Gi}
-  accessModes: [ReadWriteOnce]
-  local: {path: /var/lib/volume}
-  nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: Exists}]}]}}`)
+	c.addVolume("first")
 	c.Cleanup(func() {
 		if c.Failed() {
 			out, _ := c.command("sh", "-c", "kubectl get pods,events -A; tail -n 25 /var/log/pods/dodona_*/*/*.log").CombinedOutput()
@@ -86,6 +82,16 @@ spec:
 		}
 	})
 	return c
+}
+
+func (c *cluster) addVolume(name string) {
+	c.check(os.Mkdir("/var/lib/volume-"+name, 0o755))
+	c.create("persistentvolumes", `metadata: {name: `+name+`}
+spec:
+  capacity: {storage: 10Gi}
+  accessModes: [ReadWriteOnce]
+  local: {path: /var/lib/volume-`+name+`}
+  nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: Exists}]}]}}`)
 }
 
 func (c *cluster) startContainerd() {
@@ -100,22 +106,22 @@ disable_apparmor = true
 cni = {bin_dir = %q, conf_dir = %q}`, appImage, cniDir, c.Path("cni")))
 	c.start("containerd", "containerd", "--config", "containerd.toml")
 	c.awaitOutput("ctr version", "Server:")
-	c.run("ctr -n k8s.io images import " + c.artifact("dodona_*_image.tar"))
 	for _, version := range []string{"pause", "1", "2", "500", "404", "hang"} {
-		c.importApp(version)
+		c.importImage(appImage+":"+version, programs+"/app", version, "app")
 	}
 }
 
-func (c *cluster) artifact(pattern string) string {
-	names, err := filepath.Glob(filepath.Join(*dist, pattern))
+func (c *cluster) artifact(dir, pattern string) string {
+	names, err := filepath.Glob(filepath.Join(dir, pattern))
 	if err != nil || len(names) != 1 {
-		c.Fatalf("want one %s in %s, got %v (%v)", pattern, *dist, names, err)
+		c.Fatalf("want one %s in %s, got %v (%v)", pattern, dir, names, err)
 	}
 	return names[0]
 }
 
-// importApp imports an image of testdata/app, in the format of docker save.
-func (c *cluster) importApp(version string) {
+// importImage imports an image, in the format of docker save, that has one program at the given
+// paths. The first is its entry point.
+func (c *cluster) importImage(name, file, version string, paths ...string) {
 	archive := func(files fstest.MapFS) []byte {
 		var data bytes.Buffer
 		w := tar.NewWriter(&data)
@@ -123,14 +129,18 @@ func (c *cluster) importApp(version string) {
 		c.check(w.Close())
 		return data.Bytes()
 	}
-	program, err := os.ReadFile(programs + "/app")
+	program, err := os.ReadFile(file)
 	c.check(err)
-	layer := archive(fstest.MapFS{"app": {Data: program, Mode: 0o755}})
+	files := fstest.MapFS{}
+	for _, path := range paths {
+		files[path] = &fstest.MapFile{Data: program, Mode: 0o755}
+	}
+	layer := archive(files)
 	c.write("app.tar", string(archive(fstest.MapFS{
 		"layer.tar": {Data: layer},
 		"config.json": {Data: fmt.Appendf(nil, `{"os": "linux", "architecture": %q, "rootfs": {"type": "layers", "diff_ids": ["sha256:%x"]},
-			"config": {"User": "65532", "Entrypoint": ["/app"], "Env": ["VERSION=%s"]}}`, runtime.GOARCH, sha256.Sum256(layer), version)},
-		"manifest.json": {Data: fmt.Appendf(nil, `[{"Config": "config.json", "Layers": ["layer.tar"], "RepoTags": ["%s:%s"]}]`, appImage, version)},
+			"config": {"User": "65532", "Entrypoint": ["/%s"], "Env": ["PATH=/bin", "VERSION=%s"]}}`, runtime.GOARCH, sha256.Sum256(layer), paths[0], version)},
+		"manifest.json": {Data: fmt.Appendf(nil, `[{"Config": "config.json", "Layers": ["layer.tar"], "RepoTags": [%q]}]`, name)},
 	})))
 	c.run("ctr -n k8s.io images import app.tar")
 }
