@@ -39,7 +39,7 @@ func TestBuildAndPush(t *testing.T) {
 		buildah config --env PATH=/usr/bin:/bin "$base"
 		buildah commit "$base" python:3-slim`, context)
 	for page, command := range map[string]string{
-		"deploy/kubernetes.md": "dona plugin install --dir /tmp/plugins /my-check",
+		"deploy/kubernetes.md": "dona plugin install --plugin-dir /tmp/plugins /my-check",
 		"plugins/install.md":   "/bin/sh -c 'test $(id -u) = 65532 && dona-host --version'",
 	} {
 		dockerfile := strings.Replace(manualBlock(t, page, "dockerfile", "FROM"), "registry.example.org/dodona:VERSION", image, 1)

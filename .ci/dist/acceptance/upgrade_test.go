@@ -44,7 +44,7 @@ func testUpgradeGuide(t *testing.T) {
 	const page = "operations/upgrading.md"
 	m := newReleasedMachine(t)
 	packages := strings.NewReplacer(
-		"apt install --allow-downgrades ./dodona_0.9.0_*.deb", "install previous/* /usr/bin/",
+		"apt install --allow-downgrades ./previous/dodona_*.deb", "install previous/* /usr/bin/",
 		"apt install", "dpkg --install")
 	m.sh(t, "mkdir previous; cp /usr/bin/dona /usr/bin/dona-host previous; dona flag set web kept-flag --percent 10 --variant v2")
 	for _, heading := range []string{"A server from dona setup", "Go back"} {
