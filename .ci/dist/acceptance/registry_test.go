@@ -3,6 +3,7 @@
 package acceptance
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -53,14 +54,18 @@ func TestBuildAndPush(t *testing.T) {
 // newRegistry starts registry.example.org. Its runner is in the checkout, where it has its own
 // dist/ and build directory.
 func newRegistry(t *testing.T) runner {
-	config := "{version: 0.1, storage: {filesystem: {rootdirectory: " + scratch(t) + "}}, http: {addr: '" + registryIP + ":80'}}"
+	dir := scratch(t)
+	local.run(t, "openssl", "req", "-x509", "-newkey", "rsa:2048", "-noenc", "-subj", "/CN=registry",
+		"-addext", "subjectAltName=DNS:registry.example.org,IP:"+registryIP, "-keyout", dir+"/key", "-out", dir+"/cert")
+	config := fmt.Sprintf(`{version: 0.1, storage: {filesystem: {rootdirectory: %[1]s/images}},
+  http: {addr: "%[2]s:443", tls: {certificate: %[1]s/cert, key: %[1]s/key}}}`, dir, registryIP)
 	local.start(t, "docker-registry", "serve", writeFile(t, config))
-	curl.await(t, "{}", "http://"+registryIP+"/v2/")
+	curl.await(t, "{}", "--cacert", dir+"/cert", "https://"+registryIP+"/v2/")
 
 	checkout, err := filepath.Abs(root)
 	check(t, err)
-	for _, dir := range []string{"dist", ".cache/dist-build"} {
-		check(t, os.MkdirAll(filepath.Join(checkout, dir), 0o755))
+	for _, name := range []string{"dist", ".cache/dist-build"} {
+		check(t, os.MkdirAll(filepath.Join(checkout, name), 0o755))
 	}
 	const enter = `cd "$0"
 		mount --bind "$1" dist
@@ -72,7 +77,7 @@ func newRegistry(t *testing.T) runner {
 	return runner{
 		"unshare", "--mount", "sh", "-ec", enter, checkout, scratch(t), scratch(t), writeFile(t, registryIP+" registry.example.org\n"),
 		"env", "NO_PROXY=*", "no_proxy=*", "BUILDAH_ISOLATION=chroot", "CONTAINERS_STORAGE_CONF=" + writeFile(t, storage),
-		"CONTAINERS_REGISTRIES_CONF=" + writeFile(t, "[[registry]]\nlocation = 'registry.example.org'\ninsecure = true\n"),
+		"SSL_CERT_FILE=" + dir + "/cert",
 	}
 }
 

@@ -125,8 +125,11 @@ func (c *cluster) restore(version string, commands []string) {
 func (c *cluster) expectHost(version, flags string) {
 	c.Helper()
 	out := c.asAdmin("dona store info; dona flag list notes")
-	got := strings.Join(regexp.MustCompile(`(?m)^((before|after)-\w+|lost)\b`).FindAllString(out, -1), " ")
-	if got != flags || !strings.Contains(out, version) {
+	var names []string
+	for _, row := range regexp.MustCompile(`(?m)^(\S+) +on `).FindAllStringSubmatch(out, -1) {
+		names = append(names, row[1])
+	}
+	if strings.Join(names, " ") != flags || !strings.Contains(out, version) {
 		c.Fatalf("want version %s with the flags %s, got:\n%s", version, flags, out)
 	}
 }
