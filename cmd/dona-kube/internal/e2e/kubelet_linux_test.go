@@ -54,9 +54,10 @@ func TestKubelet(t *testing.T) {
 		c.awaitOutput("kubectl -n shop describe deployment checkout", "CanaryPromoted")
 		c.follow("kubectl -n shop describe")
 	})
-	c.run("kubectl -n shop annotate deployment/checkout dodona/rollout-") // the rehearsal would stop these versions before any request
 	// When the hanging pod is removed, the proxies retry the requests that still wait for it.
 	for _, bad := range []struct{ version, response string }{{"500", " 500:500"}, {"404", " 404:404"}, {"hang", "( timeout)?"}} {
+		// The rehearsal would stop the version before any request, and each undo restores this annotation.
+		c.run("kubectl -n shop annotate deployment/checkout dodona/rollout-")
 		during("version "+bad.version, 50, "200:2"+bad.response, func() {
 			c.run("kubectl -n shop set image deployment/checkout app=" + appImage + ":" + bad.version)
 			out, err := c.command(strings.Fields(status)...).CombinedOutput()
