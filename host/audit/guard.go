@@ -41,6 +41,9 @@ func (g guarded) Update(ctx context.Context, d store.Durability, fn func(tx stor
 	refuse := func(text string) error {
 		return &refusal.Error{Kind: refusal.Unavailable, Reason: "audit", Text: text, Cause: err}
 	}
+	if errors.Is(err, replication.ErrTooFew) {
+		return refuse("the action was not applied because the store has too few replicas; start them, or lower store.redis.replicas")
+	}
 	for _, cause := range []error{store.ErrFull, store.ErrReadOnly, store.ErrClosed, store.ErrUnavailable, store.ErrForeign, store.ErrRefused} {
 		if errors.Is(err, cause) && !errors.Is(err, store.ErrUnknown) {
 			return refuse(fmt.Sprintf("the action was not applied because its audit entry cannot be written: %s", cause))
