@@ -29,6 +29,8 @@ const (
 	quickSteps = "dodona/rollout={step: 1s, steps: [100]}"
 	longStep   = "dodona/rollout={step: 1h, steps: [20, 100]}"
 
+	canaryWarnings = "RouteSuspected RouteSuspected Skipped Started"
+
 	faultHeader    = "X-Fails-On"
 	conflictHeader = "X-Conflicts"
 	storeUsers     = 12
@@ -43,18 +45,20 @@ var (
 var commandRows = map[string]func(store){
 	"canary-undo": func(s store) {
 		s.runOffered(s.warnDuringCanary(), goBack)
-		s.expectReturnToV1("RouteSuspected Skipped Started")
+		s.expectReturnToV1(canaryWarnings)
 	},
 	"canary-paused": func(s store) {
 		s.startCanaryOf("v2")
 		s.run(s.kubectl("rollout pause deployment web"))
 		s.breakOneOrder()
-		s.runOffered(s.awaitIncident(), goBack)
-		s.expectReturnToV1("RouteSuspected Skipped Started")
+		message := s.awaitIncident()
+		s.awaitRetryResult()
+		s.runOffered(message, goBack)
+		s.expectReturnToV1(canaryWarnings)
 	},
 	"canary-accept": func(s store) {
 		s.expectAccepted(s.warnDuringCanary())
-		s.awaitEvents("RouteSuspected Skipped Started")
+		s.awaitEvents(canaryWarnings)
 	},
 	"updating-undo": func(s store) {
 		message := s.warnWithOldPods()
@@ -281,7 +285,14 @@ func (s store) warnDuringCanary() string {
 	s.breakOneOrder()
 	message := s.awaitIncident()
 	s.awaitCondition("Dodona is analyzing", "Dodona reports a warning: GET /")
+	s.awaitRetryResult()
 	return message
+}
+
+// awaitRetryResult waits for the second Event of breakOneOrder, which would otherwise race with the next command.
+func (s store) awaitRetryResult() {
+	s.Helper()
+	s.awaitWarning("RouteSuspected", " fails on both versions ")
 }
 
 func (s store) warnWithOldPods() string {

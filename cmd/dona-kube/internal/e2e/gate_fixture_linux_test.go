@@ -365,9 +365,7 @@ func (a app) awaitEvents(want string) {
 		a.api(http.MethodGet, "namespaces/"+a.name+"/events?fieldSelector=source=dona-kube", "", &list)
 		var reasons []string
 		for _, e := range list.Items {
-			// A warning is repeated if its retry on stable ends before the test has reacted.
-			isUpdate := e.Reason == "RouteSuspected" && strings.Contains(e.Message, " fails on both versions ")
-			if e.Reason != "CanaryProgressing" && e.Reason != "CanaryWaiting" && !isUpdate {
+			if e.Reason != "CanaryProgressing" && e.Reason != "CanaryWaiting" {
 				reasons = append(reasons, strings.TrimPrefix(e.Reason, "Canary"))
 			}
 		}

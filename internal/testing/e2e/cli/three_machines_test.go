@@ -38,7 +38,7 @@ func TestThreeMachinesGuide(t *testing.T) {
 		s.awaitOutput(fmt.Sprintf("redis-cli -h 127.0.0.%d -p %s info sentinel", machine, sentinel), "slaves=2,sentinels=3")
 	}
 	on(1, "host", blocks[1])
-	s.awaitOutput(dona(1)+"store info", "durable")
+	s.awaitOutput(dona(1)+"store info", "durability   durable")
 	for machine := 2; machine <= 3; machine++ {
 		s.sh("mkdir -m 700 m%[1]d/keys; cp -a m1/prod/data/ca m1/prod/data/attestation.key m%[1]d/keys/", machine)
 		on(machine, "host", strings.Replace(blocks[1], "init prod", "init prod --join keys", 1))
@@ -47,8 +47,8 @@ func TestThreeMachinesGuide(t *testing.T) {
 	s.sh("%s flag set web dark --type bool --default true", dona(3))
 
 	s.sh("kill -KILL $(cat m1/pids)")
-	s.awaitOutput(dona(2)+"flag set web dark --disabled", "dark")
+	s.awaitOutput(dona(2)+"flag set web dark --disabled", " disabled ")
 	s.awaitOutput(dona(3)+"flag list web", " disabled ")
-	s.awaitOutput(dona(2)+"store info", "replica")
+	s.awaitOutput(dona(2)+"store info", "they require 2 replicas, 1 are connected")
 	s.mustPrint(1, "too few replicas", dona(2)+"flag set web other --type bool --default true")
 }
