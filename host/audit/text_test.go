@@ -58,6 +58,12 @@ func TestEntriesInWords(t *testing.T) {
 	}
 }
 
+func TestAnUnknownKindIsItsOwnTitle(t *testing.T) {
+	if got := entryOf("some_later.kind").Text.Title; got != "Some later kind" {
+		t.Errorf("the title is %q", got)
+	}
+}
+
 func TestEveryKindHasATitleAndIsFoundByItsWords(t *testing.T) {
 	for kind, keys := range kinds {
 		if titles[kind] == "" {

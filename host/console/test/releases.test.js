@@ -318,7 +318,11 @@ step("does not show the API's words if the release changes during the request", 
 
 step("offers a deployer nothing for another team's service", async () => {
   await dona("policy set billing --hold-new-variants");
-  const refusal = page.waitForResponse("**/GetReleaseActions");
+  // The previous page may still be asking about its own service.
+  const refusal = page.waitForResponse(
+    (response) =>
+      response.url().endsWith("/GetReleaseActions") && response.request().postDataJSON().service === "billing",
+  );
   await open("services/billing");
   assert.equal((await (await refusal).json()).code, "permission_denied");
   await sees("this deployer's services");

@@ -206,10 +206,11 @@ step("ranks a stable version without instances above warnings, and lists other a
   await page.unrouteAll({ behavior: "wait" });
 });
 
-step("titles audit entries in words, also those of an unknown kind", async () => {
+step("shows the host's titles of audit entries, also for a kind that it does not know", async () => {
   await open("audit?service=web&kinds=rollout.promote");
   await sees("Promoted", page.locator(".timeline strong"));
-  const entries = [{ seq: "1", kind: "last_resort.begin", evidence: [{ kind: "rollout_template" }] }];
+  const text = { title: "Last resort begin" };
+  const entries = [{ seq: "1", kind: "last_resort.begin", text, evidence: [{ kind: "rollout_template" }] }];
   await page.route("**/ListAuditEntries", (request) => request.fulfill({ json: { entries } }));
   await sees("Last resort begin", page.locator(".timeline strong"));
   await button("Evidence").click();
