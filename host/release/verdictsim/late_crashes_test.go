@@ -80,6 +80,6 @@ func TestBakeStatusReportsThatCrashesKeepTheFallback(t *testing.T) {
 		s.crashOnce(canary)
 		s.crashOnce(canary)
 		s.sendTraffic(20*time.Minute, always)
-		s.expectBake("no usual route left to prove; .* standby time, and for as long as a warning keeps it$")
+		s.expectBake("no usual route left to prove; .* standby time ends, and for as long as a warning keeps it$")
 	})
 }

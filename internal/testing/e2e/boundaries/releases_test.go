@@ -66,7 +66,7 @@ func TestBake(t *testing.T) {
 	s.Sh("echo '{service: front, rollout: {auto: true, bake: 24h, steps: [50, 100], step: 1s}}' | dona apply -f -")
 	s.deploy("front", "v2", regions...)
 	s.Sh("dona rollout watch front --variant v2")
-	s.UntilPrinted("fallback", "dona status front")
+	s.UntilPrinted("v1 is the standby", "dona status front")
 	s.awaitOrders(euWest, usEast)
 	s.expectNoFailures()
 
