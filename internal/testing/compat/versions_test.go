@@ -39,14 +39,7 @@ func (v version) program(name string) string { return filepath.Join(v.dir, name)
 
 // requiredActions changes the previous release's pages as the required actions in CHANGELOG.md tell
 // its users to. Give each pair of old and new text a comment that quotes its action.
-var requiredActions = strings.NewReplacer(
-	// "Expect a rollback if that happens before the promotion." The guide's one user now begins to fail after it.
-	`in ("everyone", self.headers["User"])`, `in ("everyone", os.path.exists("promoted") and self.headers["User"])`,
-	`dona status web   # repeat until it shows "fails on v3"`, "touch promoted\n"+`dona status web   # repeat until it shows "fails on v3"`,
-	// "Define every region before the first boundary."
-	"\ndona region set eu-west --boundary eu --network 127.1.0.0/16 ||",
-	"\ndona region set eu-central\ndona region set us-east\ndona region set eu-west --boundary eu --network 127.1.0.0/16 ||",
-)
+var requiredActions = strings.NewReplacer()
 
 // page returns a page of the version's manual.
 func (v version) page(t *testing.T, name string) string {
