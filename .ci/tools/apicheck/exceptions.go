@@ -14,32 +14,7 @@ var unsupported = map[string][]string{
 // accepted has the incompatible changes since the previous release, as apidiff prints them. Add
 // one only if the code in that release's user pages and examples still compiles. Empty the list
 // after a release.
-var accepted = map[string][]string{
-	// Only a type that implements one of these interfaces without embedding it is affected.
-	"proto/dona/v1": {"FlagsClient.PasteIntoRule: added", "InsightsClient.GetReleaseActions: added"},
-	"sdk/dona": {
-		"(*Ingress).Table: removed",
-
-		// These types are now aliases of identical ones in package decide, which apidiff cannot follow.
-		"Decision: changed from Decision to " + decide + ".Decision",
-		"FlagGave: changed from FlagGave to " + decide + ".FlagGave",
-		"Observation: changed from Observation to " + decide + ".Observation",
-		"Outcome: changed from Outcome to " + decide + ".Outcome",
-		"RequestError: changed from RequestError to " + decide + ".RequestError",
-		"Pick.Decision: changed from Decision to " + decide + ".Decision",
-		retyped("(*Pick).Done", "func(Outcome)"),
-		retyped("(*Service).Failover", "func(context.Context, Request, Decision) (Pick, error)"),
-		retyped("Observer.Decided", "func(context.Context, Observation) func(o Outcome, used bool)"),
-		retyped("Observer.Evaluated", "func(context.Context, string, uint64, string, FlagGave)"),
-	},
-}
-
-const decide = "github.com/dodona-project/dodona/sdk/dona/decide"
-
-// retyped returns the message for a signature whose text is unchanged.
-func retyped(name, signature string) string {
-	return name + ": changed from " + signature + " to " + signature
-}
+var accepted = map[string][]string{}
 
 func isUnsupported(module, path, name string) bool {
 	return slices.Contains(unsupported[strings.TrimPrefix(path, module+"/")], name)

@@ -4,4 +4,4 @@ package buildinfo
 // the host, Version derives development versions from it, and make dist reads it.
 
 // Source is the next release followed by -dev. Only a release commit omits the suffix.
-const Source = "0.10.0-dev"
+const Source = "0.11.0-dev"
