@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -69,56 +68,24 @@ func (w *IngressWatch) use(rules []*donav1.Ingress) error {
 	return err
 }
 
-func (w *IngressWatch) follow(ctx context.Context, h *host, start *startup) {
-	c := w.client
-	reconnect := c.newReconnector()
-	for h != nil {
-		start.try(h)
-		err := w.watch(ctx, h, start, reconnect)
-		if ctx.Err() != nil {
-			return
-		}
-		c.note(h, err)
-		if isDenial(err) {
-			start.end()
-		}
-		start.Lock()
-		start.hostFailed(h, err)
-		start.Unlock()
-		w.setProblem(h, err)
-		if storeProblem(err) {
-			reconnect.retry.Applied()
-		}
-		h = reconnect.wait(ctx, h, err, min(w.refresh, reconnect.retry.Next(c.another(h))))
+func (w *IngressWatch) stream(ctx context.Context, a *attempt) error {
+	req := &donav1.WatchIngressRequest{CallerService: w.client.opts.CallerService, CallerRegion: w.client.opts.CallerRegion}
+	stream, err := donav1.NewControlPlaneClient(a.host.conn).WatchIngress(ctx, req)
+	if err != nil {
+		return err
 	}
+	take := func(list *donav1.IngressRules) error {
+		a.worked() // first, so that the watches of the rules' services begin with this host
+		w.take(list, a.host)
+		return nil
+	}
+	return receive(ctx, a, stream, take, w.takeStale)
 }
 
-func (w *IngressWatch) watchRequest() *donav1.WatchIngressRequest {
-	return &donav1.WatchIngressRequest{CallerService: w.client.opts.CallerService, CallerRegion: w.client.opts.CallerRegion}
-}
+// streamEnded keeps the rules after a denial too. They grant nothing: each service's own watch drops its routes.
+func (w *IngressWatch) streamEnded(a *attempt, err error) { w.setProblem(a.host, err) }
 
-func (w *IngressWatch) probe(ctx context.Context, h *host) (apply func(), err error) {
-	api, err := w.client.api(ctx, h)
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stream, err := api.WatchIngress(ctx, w.watchRequest())
-	if err != nil {
-		return nil, err
-	}
-	list, err := stream.Recv()
-	switch {
-	case isDenial(err):
-		return func() { w.setProblem(h, err) }, nil
-	case err != nil:
-		return nil, err
-	case cachedOnly(stream):
-		return func() { w.takeStale(list, h) }, errNoStore
-	}
-	return func() { w.take(list, h) }, nil
-}
+func (w *IngressWatch) maxDelay() time.Duration { return w.refresh }
 
 func (w *IngressWatch) take(list *donav1.IngressRules, h *host) {
 	w.setProblem(h, w.use(list.GetRules()))
@@ -131,46 +98,12 @@ func (w *IngressWatch) takeStale(list *donav1.IngressRules, h *host) {
 	}
 }
 
-// watch applies each list of rules that h sends, and returns the error that ends the stream.
-func (w *IngressWatch) watch(ctx context.Context, h *host, start *startup, reconnect *reconnector) error {
-	api, err := w.client.api(ctx, h)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	late := time.AfterFunc(firstFrame, func() { cancel(errSilent) })
-	defer late.Stop()
-	leave := w.client.stay(h, cancel)
-	defer leave()
-
-	stream, err := api.WatchIngress(ctx, w.watchRequest())
-	for err == nil {
-		var list *donav1.IngressRules
-		list, err = stream.Recv()
-		late.Stop()
-		if err != nil {
-			break
-		}
-		if cachedOnly(stream) {
-			apply := func() { w.takeStale(list, h) }
-			if !start.postpone(h, apply) {
-				apply()
-			}
-			return errNoStore
-		}
-		start.end()
-		reconnect.applied()
-		w.client.note(h, nil)
-		w.take(list, h)
-	}
-	return cmp.Or(context.Cause(ctx), err)
-}
-
 func (w *IngressWatch) setProblem(h *host, err error) {
 	if err != nil {
 		err = fmt.Errorf("host %s: %w", h.address, err)
-		if last := w.Problem(); last == nil || last.Error() != err.Error() {
+		last := w.Problem()
+		isNew := last == nil || last.Error() != err.Error()
+		if isNew && !outlivedCertificate(err) {
 			w.client.opts.Log.Warn("could not load all ingress rules", "host", h.address, "error", err)
 		}
 	}

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,43 +50,21 @@ func (w *callersWatcher) run(ctx context.Context) {
 	w.client.startWatch(ctx, w)
 }
 
-func (w *callersWatcher) follow(ctx context.Context, h *host, start *startup) {
-	c := w.client
-	reconnect := c.newReconnector()
-	for h != nil {
-		start.try(h)
-		err := w.watch(ctx, h, start, reconnect)
-		if ctx.Err() != nil {
-			return
-		}
-		c.note(h, err)
-		w.setProblem(fmt.Errorf("host %s: %w", h.address, err))
-		start.Lock()
-		start.hostFailed(h, err)
-		start.Unlock()
-		h = reconnect.wait(ctx, h, err, min(maxCallersRetry, reconnect.retry.Next(c.another(h))))
+func (w *callersWatcher) stream(ctx context.Context, a *attempt) error {
+	stream, err := donav1.NewSharingClient(a.host.conn).WatchCallers(ctx, &donav1.WatchCallersRequest{Service: w.gate.Service})
+	if err != nil {
+		return err
 	}
+	take := func(list *donav1.CallerList) error {
+		a.worked()
+		w.problem = ""
+		w.use(list)
+		return nil
+	}
+	return receive(ctx, a, stream, take, w.useStale)
 }
 
-func (w *callersWatcher) probe(ctx context.Context, h *host) (apply func(), err error) {
-	if _, err := w.client.api(ctx, h); err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stream, err := donav1.NewSharingClient(h.conn).WatchCallers(ctx, &donav1.WatchCallersRequest{Service: w.gate.Service})
-	if err != nil {
-		return nil, err
-	}
-	list, err := stream.Recv()
-	switch {
-	case err != nil:
-		return nil, err
-	case list.Stale || cachedOnly(stream):
-		return func() { w.useStale(list) }, errNoStore
-	}
-	return func() { w.use(list) }, nil
-}
+func (w *callersWatcher) maxDelay() time.Duration { return maxCallersRetry }
 
 func (w *callersWatcher) startFromDisk(applyStale func()) {
 	applyStale()
@@ -96,47 +73,10 @@ func (w *callersWatcher) startFromDisk(applyStale func()) {
 	}
 }
 
-func (w *callersWatcher) useStale(list *donav1.CallerList) {
+func (w *callersWatcher) useStale(list *donav1.CallerList, _ *host) {
 	if !w.gate.HasList() { // lists have no version, so the one in use may be newer
 		w.use(list)
 	}
-}
-
-// watch applies each list that h sends, and returns the error that ends the stream.
-func (w *callersWatcher) watch(ctx context.Context, h *host, start *startup, reconnect *reconnector) error {
-	c := w.client
-	if _, err := c.api(ctx, h); err != nil {
-		return err
-	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	late := time.AfterFunc(firstFrame, func() { cancel(errSilent) })
-	defer late.Stop()
-	leave := c.stay(h, cancel)
-	defer leave()
-
-	stream, err := donav1.NewSharingClient(h.conn).WatchCallers(ctx, &donav1.WatchCallersRequest{Service: w.gate.Service})
-	for err == nil {
-		var list *donav1.CallerList
-		list, err = stream.Recv()
-		late.Stop()
-		if err != nil {
-			break
-		}
-		if list.Stale || cachedOnly(stream) {
-			apply := func() { w.useStale(list) }
-			if !start.postpone(h, apply) {
-				apply()
-			}
-			return errNoStore
-		}
-		start.end()
-		reconnect.applied()
-		c.note(h, nil)
-		w.problem = ""
-		w.use(list)
-	}
-	return cmp.Or(context.Cause(ctx), err)
 }
 
 func (w *callersWatcher) use(list *donav1.CallerList) {
@@ -164,7 +104,9 @@ func (w *callersWatcher) loadCached() {
 	}
 }
 
-func (w *callersWatcher) setProblem(err error) {
+// streamEnded leaves the gate's list in force, whatever the error is.
+func (w *callersWatcher) streamEnded(a *attempt, err error) {
+	err = fmt.Errorf("host %s: %w", a.host.address, err)
 	w.gate.SetProblem(err)
 	if w.problem == err.Error() || outlivedCertificate(err) {
 		return

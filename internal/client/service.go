@@ -44,6 +44,7 @@ type Service struct {
 	// Owned by the watch: what is decided by, and what its stream got last.
 	held     held
 	received *mirror.Snapshot
+	wantFull bool // a frame was corrupt, so the next stream must begin with the whole snapshot
 	loads    plan.Loads
 
 	unsaved atomic.Pointer[mirror.Snapshot] // what is not on disk yet

@@ -18,19 +18,6 @@ const (
 	probeAfter = 500 * time.Millisecond
 )
 
-// A follower keeps one watch up to date, for [Client.startWatch].
-type follower interface {
-	// follow watches, beginning with h, until ctx ends. It calls start.end before it applies a
-	// host's response. Until then, it uses the watch's state only while it holds start's lock.
-	follow(ctx context.Context, h *host, start *startup)
-	// probe requests the current state from h, and returns the function that applies it. If h has
-	// no store, it returns that function and errNoStore.
-	probe(ctx context.Context, h *host) (apply func(), err error)
-	// startFromDisk applies the disk cache, or else the responses of hosts without a store, by
-	// calling applyStale.
-	startFromDisk(applyStale func())
-}
-
 // startup decides what a watch begins with. The disk cache, and the response of a host without a
 // store, may have rules that were withdrawn since, so they apply only if no host has anything better.
 type startup struct {
@@ -58,9 +45,9 @@ func (c *Client) startWatch(ctx context.Context, f follower) {
 	}
 	h := s.trying
 	c.work.Go(func() { s.wait(abandon) })
-	f.follow(first, h, s)
+	follow(first, s, h)
 	if ctx.Err() == nil {
-		f.follow(ctx, s.winner, s)
+		follow(ctx, s, s.winner)
 	}
 }
 
@@ -110,15 +97,16 @@ func (s *startup) probeOthers(abandon func()) {
 }
 
 func (s *startup) probe(h *host, abandon func()) {
-	apply, err := s.follower.probe(s.ended, h)
-	if errors.Is(err, errNoStore) {
-		s.postpone(h, apply)
+	a := &attempt{start: s, host: h}
+	err := a.run(s.ended)
+	if isDenial(err) {
+		a.response = func() { s.follower.streamEnded(a, err) }
 	}
 	s.Lock()
 	defer s.Unlock()
 	switch {
 	case s.ended.Err() != nil:
-	case err != nil:
+	case a.response == nil:
 		s.hostFailed(h, err)
 	default:
 		s.client.note(h, nil)
@@ -126,7 +114,7 @@ func (s *startup) probe(h *host, abandon func()) {
 		s.winner = h
 		s.cancel()
 		abandon()
-		apply()
+		a.response()
 	}
 }
 

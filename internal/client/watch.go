@@ -5,22 +5,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/internal/client/hosts"
 	"github.com/dodona-project/dodona/internal/client/inflight"
-	"github.com/dodona-project/dodona/internal/protocol"
 	"github.com/dodona-project/dodona/internal/routing/mirror"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 	"github.com/dodona-project/dodona/sdk/dona/digest"
 )
-
-// firstFrame bounds how long a host may take to answer a watch.
-const firstFrame = 10 * time.Second
 
 // held is the newest snapshot that was applied.
 type held struct {
@@ -57,8 +52,6 @@ func (h *held) base() *mirror.Snapshot {
 var (
 	// errFull asks for the whole snapshot again, whatever is held.
 	errFull = errors.New("snapshot is corrupt")
-	// errSilent says that a host took a stream, or a report, and did not answer in time.
-	errSilent = fmt.Errorf("no response within %v", firstFrame)
 	// errBehind says that a host has an older snapshot than is held.
 	errBehind = errors.New("this host is behind, or its data was lost or restored from a backup")
 	// errRenamed ends a stream under a name that reports no longer carry: a host
@@ -74,46 +67,21 @@ func (s *Service) watch(ctx context.Context) {
 	s.client.startWatch(ctx, s)
 }
 
-func (s *Service) follow(ctx context.Context, h *host, start *startup) {
-	reconnect := s.client.newReconnector()
-	full := false
-	for h != nil {
-		start.try(h)
-		err := s.stream(ctx, h, start, full, func() {
-			reconnect.applied()
-			s.client.note(h, nil)
-			full = false
-		})
-		if ctx.Err() != nil {
-			return
-		}
-		if errors.Is(err, errRenamed) {
-			continue // nothing is wrong with the host
-		}
-		s.client.note(h, err)
-		if storeProblem(err) || protocol.ReasonOf(err) == protocol.StaleCertificate {
-			reconnect.retry.Applied() // the host is up, so keep polling it for the end of the problem
-		}
-		full = errors.Is(err, errFull) || full && !errors.Is(err, errBehind)
-		// A host that sent damage is there and can send the whole snapshot soon.
-		delay := reconnect.retry.Next(full || s.client.another(h))
-		if isDenial(err) {
-			start.end()
-		}
-		start.Lock()
-		start.hostFailed(h, err)
-		s.calls.Starting.Store(s.client.cache.enabled() && start.ended.Err() == nil)
-		s.lost(fmt.Errorf("host %s: %w", h.address, err))
-		start.Unlock()
-		if isDenial(err) {
-			s.deny(err)
-		}
-		if s.denial.Load() != nil {
-			delay = min(delay, redialDelay()) // calls fail until the watch learns that access is back
-		}
-		s.client.opts.Log.Info("watch ended", "service", s.name, "host", h.address, "error", err)
-		h = reconnect.wait(ctx, h, err, delay)
+func (s *Service) streamEnded(a *attempt, err error) {
+	s.wantFull = errors.Is(err, errFull) || s.wantFull && !errors.Is(err, errBehind)
+	s.calls.Starting.Store(s.client.cache.enabled() && a.start.ended.Err() == nil)
+	s.lost(fmt.Errorf("host %s: %w", a.host.address, err))
+	if isDenial(err) {
+		s.deny(err)
 	}
+	s.client.opts.Log.Info("watch ended", "service", s.name, "host", a.host.address, "error", err)
+}
+
+func (s *Service) maxDelay() time.Duration {
+	if s.denial.Load() != nil {
+		return redialDelay() // calls fail until the watch learns that access is back
+	}
+	return hosts.Never
 }
 
 func (s *Service) watchRequest(clientID string) *donav1.WatchConfigRequest {
@@ -131,30 +99,6 @@ func (s *Service) watchRequest(clientID string) *donav1.WatchConfigRequest {
 	}
 }
 
-func (s *Service) probe(ctx context.Context, h *host) (apply func(), err error) {
-	api, err := s.client.api(ctx, h)
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	id, _ := s.client.reporter.ID()
-	stream, err := api.WatchConfig(ctx, s.watchRequest(id))
-	if err != nil {
-		return nil, err
-	}
-	frame, err := stream.Recv()
-	switch {
-	case isDenial(err):
-		return func() { s.deny(err) }, nil
-	case err != nil:
-		return nil, err
-	case cachedOnly(stream):
-		return func() { s.takeStale(frame, h) }, errNoStore
-	}
-	return func() { _, _ = s.take(frame, h) }, nil // the watch moves to h, and reports an invalid frame
-}
-
 // takeStale uses a frame from a host without a store if it is valid and not older than the held
 // snapshot. Such a host cannot know whether a denial has ended.
 func (s *Service) takeStale(frame *donav1.ConfigSnapshot, h *host) {
@@ -167,53 +111,35 @@ func (s *Service) takeStale(frame *donav1.ConfigSnapshot, h *host) {
 	}
 }
 
-// stream runs one watch until it ends and calls applied for each frame that was
-// good.
-func (s *Service) stream(ctx context.Context, h *host, start *startup, full bool, applied func()) error {
-	api, err := s.client.api(ctx, h)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	late := time.AfterFunc(firstFrame, func() { cancel(errSilent) })
-	defer late.Stop()
-	patience := time.AfterFunc(hosts.Never, func() { cancel(errBehind) })
-	defer patience.Stop()
-	leave := s.client.stay(h, cancel)
-	defer leave()
-
-	id, named := s.client.reporter.ID()
-	stay := context.AfterFunc(named, func() { cancel(errRenamed) })
-	defer stay()
-	req := s.watchRequest(id)
+// resume makes a new stream build on the held snapshot, and not on the frames of the previous stream.
+func (s *Service) resume(req *donav1.WatchConfigRequest, start *startup) {
 	start.Lock()
-	have := s.held.base()
+	defer start.Unlock()
 	s.received = nil
-	start.Unlock()
-	if have != nil && have.Version() > 0 && !full {
+	have := s.held.base()
+	if have != nil && have.Version() > 0 && !s.wantFull {
 		sum := have.Checksum()
 		req.LastVersion, req.LastChecksum = have.Version(), sum[:]
 	}
+}
+
+func (s *Service) stream(ctx context.Context, a *attempt) error {
+	h := a.host
+	patience := time.AfterFunc(hosts.Never, func() { a.cancel(errBehind) })
+	defer patience.Stop()
+	id, named := s.client.reporter.ID()
+	stay := context.AfterFunc(named, func() { a.cancel(errRenamed) })
+	defer stay()
+	req := s.watchRequest(id)
+	if !a.isProbe() {
+		s.resume(req, a.start)
+	}
+	stream, err := donav1.NewControlPlaneClient(h.conn).WatchConfig(ctx, req)
+	if err != nil {
+		return err
+	}
 	behind := false
-	stream, err := api.WatchConfig(ctx, req)
-	for err == nil {
-		var frame *donav1.ConfigSnapshot
-		if frame, err = stream.Recv(); err != nil {
-			break
-		}
-		late.Stop()
-		if cachedOnly(stream) {
-			apply := func() { s.takeStale(frame, h) }
-			if !start.postpone(h, apply) {
-				apply()
-			}
-			return errNoStore
-		}
-		start.end()
-		if err = ctx.Err(); err != nil { // another host may have responded first
-			break
-		}
+	take := func(frame *donav1.ConfigSnapshot) error {
 		used, err := s.take(frame, h)
 		switch {
 		case errors.Is(err, errBehind) && behind:
@@ -231,17 +157,12 @@ func (s *Service) stream(ctx context.Context, h *host, start *startup, full bool
 			return err
 		case used:
 			patience.Stop()
-			behind = false
-			applied()
+			behind, s.wantFull = false, false
+			a.worked()
 		}
+		return nil
 	}
-	if errors.Is(err, io.EOF) {
-		return errors.New("the host closed the stream")
-	}
-	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) {
-		return cause
-	}
-	return err
+	return receive(ctx, a, stream, take, s.takeStale)
 }
 
 // reject says that a snapshot is not used, and why.
