@@ -1,5 +1,5 @@
 // Browser tests of the buttons that clear alarms, with two hosts on Redis.
-// Run them with: go test ./internal/testing/e2e/cli -run TestConsoleAlarms
+// Run them with: go test ./internal/testing/e2e/console -run TestConsoleAlarms
 import assert from "node:assert/strict";
 import { appendFileSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { after, before } from "node:test";

@@ -1,5 +1,5 @@
 // Browser tests of the page Audit, with calls through a real proxy.
-// Run them with: go test ./internal/testing/e2e/cli -run TestConsoleAudit
+// Run them with: go test ./internal/testing/e2e/console -run TestConsoleAudit
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";

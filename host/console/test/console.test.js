@@ -1,5 +1,5 @@
 // Browser tests against a host with mTLS. Each continues from the state that the last one left.
-// Run them with: go test ./internal/testing/e2e/cli -run TestConsole
+// Run them with: go test ./internal/testing/e2e/console -run TestConsole
 import assert from "node:assert/strict";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { after, before } from "node:test";

@@ -1,5 +1,5 @@
 // Browser tests of the page Egress, with requests through real gateways.
-// Run them with: go test ./internal/testing/e2e/cli -run TestConsoleEgress
+// Run them with: go test ./internal/testing/e2e/console -run TestConsoleEgress
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { after, before } from "node:test";

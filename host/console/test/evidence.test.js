@@ -1,5 +1,5 @@
 // Browser tests of a plugin's evidence and difference, against a host with mTLS.
-// Run them with: go test ./internal/testing/e2e/cli -run TestConsoleEvidence
+// Run them with: go test ./internal/testing/e2e/console -run TestConsoleEvidence
 import assert from "node:assert/strict";
 import { appendFileSync, writeFileSync } from "node:fs";
 import { after, before } from "node:test";

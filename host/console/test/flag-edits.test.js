@@ -1,5 +1,5 @@
 // Browser tests of pasting and reverting, as a deployer. Flags are evaluated through a second host.
-// Run them with: go test ./internal/testing/e2e/cli -run TestConsoleFlagEdits
+// Run them with: go test ./internal/testing/e2e/console -run TestConsoleFlagEdits
 import assert from "node:assert/strict";
 import { after, before } from "node:test";
 import {

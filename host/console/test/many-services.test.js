@@ -1,5 +1,5 @@
 // Browser tests of the overview with more services than a page, against a host with --dev.
-// Run them with: go test ./internal/testing/e2e/cli -run TestConsoleManyServices
+// Run them with: go test ./internal/testing/e2e/console -run TestConsoleManyServices
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { after, before } from "node:test";

@@ -1,5 +1,5 @@
 // Browser tests of the actions on a release, as a deployer, against two hosts on Redis.
-// Run them with: go test ./internal/testing/e2e/cli -run TestConsoleReleases
+// Run them with: go test ./internal/testing/e2e/console -run TestConsoleReleases
 import assert from "node:assert/strict";
 import { after, before } from "node:test";
 import { button, card, confirm, dialog, field, inspect, open, openBrowser, page, sees, signIn, step } from "./page.js";

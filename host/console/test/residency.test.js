@@ -1,5 +1,5 @@
 // Browser tests of the page Residency, with calls through a real proxy.
-// Run them with: go test ./internal/testing/e2e/cli -run TestConsoleResidency
+// Run them with: go test ./internal/testing/e2e/console -run TestConsoleResidency
 import assert from "node:assert/strict";
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname } from "node:path";

@@ -1,5 +1,5 @@
 // Browser tests of how the console orders and colours services and their versions, against a host with --dev.
-// Run them with: go test ./internal/testing/e2e/cli -run TestConsoleServices
+// Run them with: go test ./internal/testing/e2e/console -run TestConsoleServices
 import assert from "node:assert/strict";
 import { after, before } from "node:test";
 import { button, card, dialog, inspect, openBrowser, page, sees, step } from "./page.js";

@@ -1,5 +1,5 @@
 // Browser tests of a release's summary, against a host with mTLS. Each continues from the last one's state.
-// Run them with: go test ./internal/testing/e2e/cli -run TestConsoleSummary
+// Run them with: go test ./internal/testing/e2e/console -run TestConsoleSummary
 import assert from "node:assert/strict";
 import { after, before } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";

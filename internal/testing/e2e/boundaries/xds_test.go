@@ -29,7 +29,7 @@ func TestStockXDSClient(t *testing.T) {
 		servers[region] = s.serveGRPC("v1", region)
 	}
 	program := s.Checkout(".cache/systest/xds-client-boundaries")
-	build := exec.Command("go", "build", "-C", "../cli/testdata/xds", "-buildvcs=false", "-ldflags=-s -w", "-o", program, ".")
+	build := exec.Command("go", "build", "-C", "../api/testdata/xds", "-buildvcs=false", "-ldflags=-s -w", "-o", program, ".")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("go build: %v\n%s", err, out)
 	}

@@ -1,0 +1,18 @@
+//go:build linux
+
+// Package instances tests dona run, dona register and dona proxy as processes beside real
+// applications.
+package instances
+
+import (
+	"testing"
+
+	"github.com/dodona-project/dodona/internal/testing/e2e/shell"
+)
+
+func TestMain(m *testing.M) { shell.Main(m) }
+
+// sandbox adds this package's fixtures to a shell.Sandbox.
+type sandbox struct{ shell.Sandbox }
+
+func newSandbox(t *testing.T, tools ...string) *sandbox { return &sandbox{*shell.New(t, tools...)} }
