@@ -44,7 +44,7 @@ SYSTEM_PKGS := $(patsubst %/,./%,$(sort $(dir $(wildcard internal/testing/e2e/*/
 
 # go test starts packages in this order: the slowest first, and those that mostly wait
 # between those that use the CPU.
-ALL_PKGS := $(filter %/verdict,$(SYSTEM_PKGS)) ./host/release/verdictsim ./internal/testing/e2e/{cli,twohosts,egress,pools} ./host/pool ./plugins ./builtin ./host/store/redis \
+ALL_PKGS := $(filter %/verdict,$(SYSTEM_PKGS)) ./host/release/verdictsim ./internal/testing/e2e/{canary,guides,summary,checks,twohosts,egress,pools} ./host/pool ./plugins ./builtin ./host/store/redis \
   ./host/wiring/pluginadmin/recipes ./cmd/dona/internal/{demo,proxy} ./internal/testing/e2e/{singlehost,soak} ./examples/plugins $(SYSTEM_PKGS) ./...
 
 # Packages that share state between goroutines on the request path, or in sessions and stores.
@@ -123,6 +123,12 @@ test-kubernetes: ## test dona-kube and the Helm chart against a real API server
 	@.ci/install $(KUBE_TOOLS) || [ -z "$${CI:-}" ]
 	@TEST_MODULE=cmd/dona-kube .ci/test $@ -timeout 35m ./...
 
+.PHONY: test-controller
+test-controller: ## run the quick tests of dona-kube, and its main scenario with the Helm chart
+	@.ci/install $(KUBE_TOOLS) || [ -z "$${CI:-}" ]
+	@TEST_MODULE=cmd/dona-kube .ci/test $@-quick -short $(TESTFLAGS) ./...
+	@TEST_MODULE=cmd/dona-kube .ci/test $@ -timeout 20m -run '^TestChart$$' ./internal/e2e
+
 .PHONY: test-kubelet
 test-kubelet: dist-quick ## release, upgrade and restore with the chart and the image on a real kubelet; requires root on Debian and cgroup v1
 	@.ci/install $(KUBE_TOOLS) busybox containerd containernetworking-plugins kube-proxy kube-scheduler kubelet nft runc
@@ -146,9 +152,10 @@ list-long:
 list-race:
 	@$(GO) list -e -tags faults $(SUITE_RACE_PKGS)
 
-# .ci/run fills the build cache for make compat while the long tests wait.
+# .ci/run fills the build cache for make compat and make test-controller while the long tests wait.
 .PHONY: precompile
 precompile:
+	$(GO) -C cmd/dona-kube list -export -deps -test ./... >/dev/null
 	.ci/compat build
 
 .PHONY: faults
@@ -213,7 +220,7 @@ test-guides: dist-quick ## follow the website and Kubernetes guides with real si
 
 # .ci/run installs the tools of its TARGETS first, so that no package changes under a running test.
 # It also downloads the Go modules then, because a download can time out in its low-priority steps.
-TARGET_TOOLS = $(if $(filter compat,$(TARGETS)),$(COMPAT_TOOLS)) $(if $(filter test-kubernetes,$(TARGETS)),$(KUBE_TOOLS)) \
+TARGET_TOOLS = $(if $(filter compat,$(TARGETS)),$(COMPAT_TOOLS)) $(if $(filter test-controller test-kubernetes,$(TARGETS)),$(KUBE_TOOLS)) \
   $(if $(filter test-dist,$(TARGETS)),$(DIST_TOOLS)) $(if $(filter test-setup,$(TARGETS)),$(SETUP_TOOLS)) \
   $(if $(filter test-ship,$(TARGETS)),$(SHIP_TOOLS))
 

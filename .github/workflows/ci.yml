@@ -22,7 +22,7 @@ jobs:
     outputs:
       suites: ${{ steps.list.outputs.suites }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - id: list
         shell: bash
         run: |
@@ -48,24 +48,24 @@ jobs:
           apt-get update
           apt-get install -y --no-install-recommends build-essential bzip2 ca-certificates curl git
           git config --global --add safe.directory '*'
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the compatibility checks build the previous release
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version-file: go.mod
-      - uses: actions/setup-node@v5
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - name: Run the fixed checks, which include the suite releases
-        if: matrix.suite == 'releases'
+      - name: Run the fixed checks, which include the suite main
+        if: matrix.suite == 'main'
         run: .ci/run
       - name: Run the suite
-        if: matrix.suite != 'releases'
+        if: matrix.suite != 'main'
         run: .ci/run "$SUITE"
         env:
           SUITE: ${{ matrix.suite }}

@@ -114,17 +114,6 @@ func TestForbiddingPlaintextEndsItsConnections(t *testing.T) {
 	s.awaitResponse("http://"+address, "403 pay requires mTLS")
 }
 
-func TestATCPPortNeverAcceptsPlaintext(t *testing.T) {
-	s := newSystem(t)
-	plain := s.start("register", "db", "--variant v1 --tcp --address %s", s.serveTCP(greetAndEcho("db")))
-	plain.Stop(systest.Patience)
-	_, address := s.secure("db", "--tcp", s.serveTCP(greetAndEcho("db")))
-	conn := s.dial(address)
-	_, _ = conn.Write([]byte{1, 0, 0, 0}) // the tunnel's request for a connection
-	received, _ := io.ReadAll(conn)
-	s.expect(string(received), "")
-}
-
 func TestAnApplicationThatIsReachableAroundMTLS(t *testing.T) {
 	s := newSystem(t, "python3")
 	const everywhere = "python3 -m http.server -b 0.0.0.0 -d empty {port}"

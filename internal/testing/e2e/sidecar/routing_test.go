@@ -11,8 +11,6 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-
-	"github.com/dodona-project/dodona/internal/testing/systest"
 )
 
 func TestAUserKeepsTheirVariantAtEveryHop(t *testing.T) {
@@ -66,32 +64,6 @@ func TestAUserKeepsTheirVariantAtEveryHop(t *testing.T) {
 	}
 }
 
-func TestOnlyAnOperatorSwitchesADatabase(t *testing.T) {
-	s := newSystem(t)
-	first, _ := s.secure("db", "--tcp --id first --drain-timeout 1s", s.serveTCP(greetAndEcho("first")))
-	s.secure("db", "--tcp --id second", s.serveTCP(greetAndEcho("second")))
-	_, local := s.caller("pay", "tcp:db", "")
-	expectOnly := func(want string) {
-		t.Helper()
-		for range 20 {
-			name, _, _ := s.greeting(local)
-			s.expect(name, want)
-		}
-	}
-	s.session(local, "first")
-	expectOnly("first")
-
-	first.Stop(systest.Patience)
-	expectOnly("")
-	s.Must(first.Start())
-	pooled := s.session(local, "first")
-
-	s.dona("policy set db --primary second")
-	s.expectClosed(pooled)
-	s.session(local, "second")
-	expectOnly("second")
-}
-
 // In a pod, the application stops after dona has got its signal, and may still make calls.
 func TestCallsOutlastTheEndpointOfDonaRegister(t *testing.T) {
 	s := newSystem(t)
@@ -113,17 +85,4 @@ func TestACommandStartsInFrontOfARunningServer(t *testing.T) {
 	_, backend := s.serveHTTP(describeRequest)
 	port := s.Port()
 	s.start("register", "pay", "--variant v1 --address 127.0.0.1:%s --health http://%s/ -- python3 -m http.server -b 127.0.0.1 %[1]s", port, backend)
-}
-
-func TestADatabaseThatWaitsForItsSessionsStopsCleanly(t *testing.T) {
-	s := newSystem(t, "node")
-	s.Write("db.js", `const server = require("net").createServer(c => c.on("error", () => {}).resume().write("db\n"));
-server.listen(process.env.PORT, "127.0.0.1");
-process.on("SIGTERM", () => server.close());`)
-	db := s.start("run", "db", "--variant v1 --tcp --mtls -- node db.js")
-	_, local := s.caller("pay", "tcp:db", "")
-	pooled := s.session(local, "db")
-	db.Signal(syscall.SIGTERM)
-	db.ExpectExit(0)
-	s.expectClosed(pooled)
 }

@@ -106,7 +106,7 @@ func newCheckout(t *testing.T) *checkout {
 }
 
 // sharedPackage has test files of several suites.
-const sharedPackage = "internal/testing/e2e/cli"
+const sharedPackage = "internal/testing/e2e/guides"
 
 // testIn names the test that a checkout has in a file that the table lists.
 func testIn(file string) string { return "Test_" + strings.TrimSuffix(filepath.Base(file), ".go") }

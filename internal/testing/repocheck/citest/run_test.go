@@ -18,15 +18,22 @@ const (
 
 // fixedTargets are the make targets of .ci/run without arguments.
 var fixedTargets = []string{
-	"tools", "proto-check", "ui-check", "api-check", "lint", "precompile", "race-quick", "test", "list-long", "test-long", "compat", "test-ship",
+	"tools", "proto-check", "ui-check", "api-check", "lint", "precompile", "race-quick", "test", "list-long", "test-long",
+	"test-controller", "compat", "test-ship",
 }
+
+// featurePackages are the system tests of which the fixed run has only a feature's main scenario.
+const featurePackages = "api boundaries checker console gateway healthchecks hostplugins identities mtls operations pools sidecar twohosts"
 
 func TestTheFixedRunIsAlwaysTheSame(t *testing.T) {
 	c := newCheckout(t)
 	first := c.run(0)
 	c.expect("targets", first.targets(), fixedTargets...)
-	const e2e = "example.com/m/internal/testing/e2e/"
-	c.expect("long tests", first.after("test-long "), "example.com/m", e2e+"boundaries", "example.com/m/"+sharedPackage, e2e+"sidecar")
+	packages := []string{"example.com/m", "example.com/m/" + sharedPackage}
+	for name := range strings.FieldsSeq(featurePackages) {
+		packages = append(packages, "example.com/m/internal/testing/e2e/"+name)
+	}
+	c.expect("long tests", first.after("test-long "), packages...)
 	for call, want := range map[string]int{
 		"race-quick example.com/m/host/api":   1,
 		"test example.com/m/host/api":         0,
@@ -36,7 +43,8 @@ func TestTheFixedRunIsAlwaysTheSame(t *testing.T) {
 		"test example.com/m/builtin":          1,
 		"skip TestQuick":                      1,
 		"skip TestUnlisted":                   0,
-		"skip " + testIn("xds_test.go"):       1,
+		"skip " + testIn("pair_test.go"):      0,
+		"skip " + testIn("zones_test.go"):     1,
 	} {
 		if got := first.count(call); got != want {
 			t.Errorf("%s ran %d times, want %d", call, got, want)
@@ -79,7 +87,7 @@ func TestANamedSuiteRunsOnlyItsOwnTests(t *testing.T) {
 	}
 	for _, s := range table(t) {
 		var packages, own []string
-		if s.name == "releases" {
+		if s.name == "main" {
 			packages = []string{"example.com/m/" + sharedPackage}
 			own = []string{"TestUnlisted"}
 		}
@@ -113,13 +121,13 @@ func TestANamedSuiteRunsOnlyItsOwnTests(t *testing.T) {
 }
 
 func TestSeveralSuitesRunTogether(t *testing.T) {
-	r := newCheckout(t).run(0, "console", "api", "packages")
+	r := newCheckout(t).run(0, "proxy", "redis", "packages")
 	for call, want := range map[string]int{
 		"test-long": 1,
 		"test-dist": 1,
 		"test-long example.com/m/" + sharedPackage: 1,
-		"skip " + testIn("console_test.go"):        0,
-		"skip " + testIn("xds_test.go"):            0,
+		"skip " + testIn("proxy_guide_test.go"):    0,
+		"skip " + testIn("three_machines_test.go"): 0,
 		"skip TestUnlisted":                        1,
 	} {
 		if got := r.count(call); got != want {
@@ -133,7 +141,7 @@ func TestWrongArgumentsRunNothing(t *testing.T) {
 	for _, args := range [][]string{{"pool"}, {"pools", "--all"}, {"--all", "pools"}, {"."}, {"--help"}} {
 		r := c.run(2, args...)
 		c.expect("targets", r.targets())
-		if !strings.Contains(r.output, "The suites are: releases rollouts") {
+		if !strings.Contains(r.output, "The suites are: main rollouts") {
 			t.Errorf("%q: the error does not name the suites:\n%s", args, r.output)
 		}
 	}
@@ -153,7 +161,7 @@ func TestANewPackageIsTested(t *testing.T) {
 
 func TestAllRunsEverySuiteAndResumes(t *testing.T) {
 	c := newCheckout(t)
-	others := slices.DeleteFunc(suiteNames(t), func(name string) bool { return name == "releases" })
+	others := slices.DeleteFunc(suiteNames(t), func(name string) bool { return name == "main" })
 
 	// An ignored file is not part of the content, like a full disk or a missing tool.
 	c.write(".gitignore", "/.cache/\nFAULT\n")
