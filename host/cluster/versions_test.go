@@ -130,13 +130,13 @@ func TestTheFormatIsRaisedADayAfterTheLastOlderHost(t *testing.T) {
 			return 23 * time.Hour
 		},
 		"an older host stays for over a day": func(t *testing.T, s store.Store, _ func(time.Duration)) time.Duration {
-			stop := runPeer(t, s, "0.9.0", 0)
+			stop := runPeer(t, s, "0.3.0", 0)
 			time.Sleep(25 * time.Hour)
 			stop(true)
 			return formatWait
 		},
 		"an older host is killed": func(t *testing.T, s store.Store, _ func(time.Duration)) time.Duration {
-			runPeer(t, s, "0.9.0", 0)(false)
+			runPeer(t, s, "0.3.0", 0)(false)
 			return formatWait
 		},
 		"a restart": func(_ *testing.T, _ store.Store, restart func(time.Duration)) time.Duration {

@@ -40,7 +40,7 @@ func TestOpen(t *testing.T) {
 
 func TestNewestVersionOfThisPlatformIsFound(t *testing.T) {
 	dir := t.TempDir()
-	for _, v := range []string{"0.9.0", "1.2.0", "1.10.0-rc.1", "1.10.0", "1.10.0-rc.2", "1.9.9"} {
+	for _, v := range []string{"0.5.0", "1.2.0", "1.10.0-rc.1", "1.10.0", "1.10.0-rc.2", "1.9.9"} {
 		script(t, dir, "mine", v, says("mine", kindAnalysis))
 	}
 	for _, other := range []string{"mine/2.0.0/plan9_mips/mine", "mine/v3.0.0/" + platform + "/mine", "mine/latest/" + platform + "/mine", "mine/01.0.0/" + platform + "/mine"} {

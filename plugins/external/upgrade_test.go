@@ -153,7 +153,7 @@ func TestManagedDirectory(t *testing.T) {
 			t.Errorf("trying mode %s: %v", mode, err)
 		}
 	}
-	for _, step := range []struct{ dir, version, want string }{{cluster, "1.1.0", "1.1.0"}, {local, "0.9.0", "0.9.0"}, {cluster, "1.2.0", "0.9.0"}} {
+	for _, step := range []struct{ dir, version, want string }{{cluster, "1.1.0", "1.1.0"}, {local, "0.5.0", "0.5.0"}, {cluster, "1.2.0", "0.5.0"}} {
 		install(t, step.dir, upID.Name, step.version)
 		pin(t, step.dir, upID.Name, step.version)
 		must(t, h.Sync(t.Context(), upID))

@@ -347,9 +347,9 @@ func TestUpgradeRollbackAndRemoval(t *testing.T) {
 func TestMembersThatDoNotFollow(t *testing.T) {
 	f := newFixture(t)
 	off, revoked, local := f.start("checker/off", t.TempDir(), nil), f.start("checker/revoked", t.TempDir(), f.keys), f.start("checker/local", t.TempDir(), f.keys)
-	f.must(os.WriteFile(local.local+"/plugins.lock", []byte(`[{name: p, version: 0.9.0, kind: probe, platforms: {linux_amd64: "sha256:`+strings.Repeat("0", 64)+`"}}]`), 0o600))
+	f.must(os.WriteFile(local.local+"/plugins.lock", []byte(`[{name: p, version: 0.5.0, kind: probe, platforms: {linux_amd64: "sha256:`+strings.Repeat("0", 64)+`"}}]`), 0o600))
 	f.peers.Store(&[]*statev1.HostRecord{{Id: "crashed", SeenMs: time.Now().Add(-time.Minute).UnixMilli()}, {Id: "old", SeenMs: time.Now().Add(time.Hour).UnixMilli()}})
-	f.want(f.release("1.0.0"), "applied=true", "checker/off STATE_UNTRUSTED", "checker/revoked STATE_OK", "checker/local STATE_OVERRIDDEN version 0.9.0",
+	f.want(f.release("1.0.0"), "applied=true", "checker/off STATE_UNTRUSTED", "checker/revoked STATE_OK", "checker/local STATE_OVERRIDDEN version 0.5.0",
 		"host/crashed STATE_UNCONFIRMED it is not responding", "host/old STATE_UNCONFIRMED it does not report")
 	if f.want(f.running(off), plugins.ErrUnknown.Error()); len(f.Alarms()) != 4 {
 		t.Errorf("alarms: %q", f.Alarms())

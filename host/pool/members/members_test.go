@@ -94,7 +94,7 @@ func (f *fixture) expire(id string) {
 
 func (f *fixture) heartbeat(id, process string, stopping bool) {
 	f.must(f.Heartbeat(f.t.Context(), &controlplanev1.CheckerHeartbeatRequest{
-		CheckerId: id, InstanceId: "i", Process: process, Version: "0.9.0", Stopping: stopping,
+		CheckerId: id, InstanceId: "i", Process: process, Version: "1.4.0", Stopping: stopping,
 	}))
 }
 
@@ -114,7 +114,7 @@ func (f *fixture) expect(want string) {
 
 func TestKilledGateway(t *testing.T) {
 	f := newFixture(t)
-	f.report("gw", "0.9.0", false)
+	f.report("gw", "1.4.0", false)
 	f.run(14 * time.Second)
 	f.expect("gw RUNNING")
 	f.run(8 * time.Second)
@@ -125,22 +125,22 @@ func TestKilledGateway(t *testing.T) {
 	if active := f.alarms.Active(); len(active["gateway"]) != 1 {
 		t.Errorf("the alarm has another source: %v", active)
 	}
-	f.report("replacement", "0.10.0", false)
+	f.report("replacement", "1.5.0", false)
 	f.run(4 * time.Second)
 	f.expect("gw MISSING, replacement RUNNING")
-	if n := strings.Count(f.log.String(), "gateway has disappeared without shutting down: id=gw version=0.9.0"); n != 1 {
+	if n := strings.Count(f.log.String(), "gateway has disappeared without shutting down: id=gw version=1.4.0"); n != 1 {
 		t.Errorf("logged %d times: %s", n, &f.log)
 	}
 	f.restartHost()
 	f.expect("gw MISSING, replacement RUNNING")
-	f.report("gw", "0.10.0", false)
+	f.report("gw", "1.5.0", false)
 	f.run(2 * time.Second)
 	f.expect("gw RUNNING, replacement RUNNING")
 }
 
 func TestNoAlarmWhereAShutdownIsPossible(t *testing.T) {
 	f := newFixture(t)
-	f.report("drained", "0.9.0", true)
+	f.report("drained", "1.4.0", true)
 	f.report("sdk", "", false)
 	f.claim("third-party", "i")
 	f.claim("stopped", "i")
@@ -173,14 +173,14 @@ func TestMembersGetTimeToReconnect(t *testing.T) {
 	for name, recoverHost := range map[string]func(*fixture){"hosts down": (*fixture).restartHost, "store down": func(*fixture) {}} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
-			f.report("dead", "0.9.0", false)
-			f.report("slow", "0.9.0", false)
+			f.report("dead", "1.4.0", false)
+			f.report("slow", "1.4.0", false)
 			f.run(2 * time.Second)
 			f.now = f.now.Add(time.Hour)
 			recoverHost(f)
 			f.run(80 * time.Second)
 			f.expect("dead SILENT, slow SILENT")
-			f.run(20*time.Second, func() { f.report("slow", "0.9.0", false) })
+			f.run(20*time.Second, func() { f.report("slow", "1.4.0", false) })
 			f.expect("dead MISSING, slow RUNNING")
 		})
 	}
@@ -188,7 +188,7 @@ func TestMembersGetTimeToReconnect(t *testing.T) {
 
 func TestFencedGatewayIsNotMissingWhileItIsRegistered(t *testing.T) {
 	f := newFixture(t)
-	f.report("gw", "0.10.0", false)
+	f.report("gw", "1.5.0", false)
 	f.put(issuedKey("gw"), &statev1.WorkerSnapshots{RefusedVersion: 2}, workerIndex, "gw", 0)
 	f.run(time.Minute)
 	f.expect("gw SILENT")
@@ -199,10 +199,10 @@ func TestFencedGatewayIsNotMissingWhileItIsRegistered(t *testing.T) {
 
 func TestForget(t *testing.T) {
 	f := newFixture(t)
-	f.report("a", "0.9.0", false)
+	f.report("a", "1.4.0", false)
 	f.claim("b", "i")
 	f.heartbeat("b", "p", false)
-	f.run(time.Minute, func() { f.report("alive", "0.9.0", false) })
+	f.run(time.Minute, func() { f.report("alive", "1.4.0", false) })
 	for id, want := range map[string]refusal.Kind{"alive": refusal.Precondition, "typo": refusal.NotFound} {
 		if _, err := f.Forget(t.Context(), "ada", []string{"a", id}); !refusal.Is(err, want) {
 			t.Errorf("forget %s: %v", id, err)
@@ -215,10 +215,10 @@ func TestForget(t *testing.T) {
 	f.expect("alive RUNNING, b MISSING")
 	_, err = f.Forget(t.Context(), "ada", nil)
 	f.must(err)
-	f.run(time.Minute, func() { f.report("alive", "0.9.0", false) })
+	f.run(time.Minute, func() { f.report("alive", "1.4.0", false) })
 	f.expect("alive RUNNING")
-	f.report("a", "0.9.0", false)
-	f.run(30*time.Second, func() { f.report("alive", "0.9.0", false) })
+	f.report("a", "1.4.0", false)
+	f.run(30*time.Second, func() { f.report("alive", "1.4.0", false) })
 	f.expect("a MISSING, alive RUNNING")
 }
 

@@ -30,16 +30,16 @@ func TestPlacementOfCallers(t *testing.T) {
 	inCluster(t, func(c *cluster) {
 		c.threeInstances()
 		c.register("south", "v1", "ap-south", "10.4.0.1:80")
-		c.setRegion("eu-west", "eu", "10.1.0.0/16", "10.7.0.0/16", "10.8.0.0/16", "10.9.0.0/16")
-		c.setRegion("eu-central", "eu", "10.2.0.0/16", "10.8.0.0/16", "10.9.0.0/16")
-		c.setRegion("us-east", "", "10.3.0.0/16", "10.6.0.0/16", "10.9.0.0/16")
+		c.setRegion("eu-west", "eu", "10.1.0.0/16", "10.7.0.0/16", "10.8.0.0/16", "10.19.0.0/16")
+		c.setRegion("eu-central", "eu", "10.2.0.0/16", "10.8.0.0/16", "10.19.0.0/16")
+		c.setRegion("us-east", "", "10.3.0.0/16", "10.6.0.0/16", "10.19.0.0/16")
 		c.setRegion("us-west", "", "10.5.0.0/16", "10.6.0.0/16")
 		c.setRegion("ap-south", "ap", "10.4.0.0/16", "10.7.0.0/16")
 		const inside, anywhere, unplaced = "central west", "central east south west", ""
 		for _, tc := range []struct{ region, address, want string }{
 			{"us-east", "192.0.2.1", anywhere},
 			{"us-east", "10.5.0.9", anywhere}, // neither is in a boundary
-			{"us-east", "10.9.0.9", anywhere}, // a network that it shares with the EU
+			{"us-east", "10.19.0.9", anywhere}, // a network that it shares with the EU
 			{"eu-west", "10.3.0.9", inside},   // behind a load balancer
 			{"eu-central", "10.7.0.9", inside},
 			{"us-east", "10.1.0.9", inside},
@@ -47,7 +47,7 @@ func TestPlacementOfCallers(t *testing.T) {
 			{"", "::ffff:10.1.0.9", inside},
 			{"eu-wst", "10.1.0.9", inside},
 			{"", "10.8.0.9", inside}, // in two regions of one boundary
-			{"", "10.9.0.9", inside}, // and in one outside
+			{"", "10.19.0.9", inside}, // and in one outside
 			{"", "10.3.0.9", anywhere},
 			{"", "10.6.0.9", anywhere}, // in two regions without a boundary
 			{"eu-west", "10.4.0.9", unplaced},

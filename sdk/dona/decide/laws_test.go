@@ -280,7 +280,7 @@ func valuesOf(op donav1.TargetingRule_Operator) *rapid.Generator[string] {
 	case op < donav1.TargetingRule_OPERATOR_SEMVER_LT:
 		return rapid.SampledFrom([]string{"6", "7", "7.5"})
 	case op < donav1.TargetingRule_OPERATOR_CIDR:
-		return rapid.SampledFrom([]string{"1.2.3", "1.2.4-rc.1", "0.9.0"})
+		return rapid.SampledFrom([]string{"1.2.3", "1.2.4-rc.1", "0.5.0"})
 	case op == donav1.TargetingRule_OPERATOR_CIDR:
 		return rapid.SampledFrom([]string{"10.0.0.0/8", "::1", "a"})
 	}

@@ -235,7 +235,7 @@ func TestRulesOfAnEarlierPeriod(t *testing.T) {
 	c.calls("pay", leavesEU, 9)
 	c.setException("rates", false)
 	c.setException("pay", true)
-	c.setRegion("us-east", "us", "10.9.0.0/16")
+	c.setRegion("us-east", "us", "10.19.0.0/16")
 	c.deleteRegion("eu-central")
 	c.setRegion("eu-north", "eu")
 	c.day(28)
