@@ -18,7 +18,7 @@ func TestUpstreamTimeoutSetting(t *testing.T) {
 			}
 		}
 		g.registerAutomatic("web")
-		exports("upstream_timeout: 1m", true)
+		exports("upstream_timeout", false)
 		g.expectUnchanged(g.export(), withPrune)
 		g.apply("service: web\npolicy: {upstream_timeout: 2m}")
 		g.expectUnchanged("service: web\nrollout: {auto: true}", withPrune)

@@ -57,11 +57,7 @@ func (s *WorkerControlPlane) RegisterWorker(ctx context.Context, req *controlpla
 	if err := ownWorker(ctx, req.WorkerId); err != nil {
 		return nil, err
 	}
-	resp, err := s.Fleet.Register(ctx, req)
-	if resp != nil {
-		resp.KeepsTotals = totalsOf(s.Fleet) != nil
-	}
-	return resp, err
+	return s.Fleet.Register(ctx, req)
 }
 
 // WatchSnapshots streams a worker's snapshots.
@@ -136,11 +132,7 @@ func (s *WorkerControlPlane) ReportRuntime(ctx context.Context, req *controlplan
 	if err := ownWorker(ctx, req.WorkerId); err != nil {
 		return nil, err
 	}
-	resp, err := s.Fleet.ReportRuntime(ctx, actor(ctx), req)
-	if resp != nil {
-		resp.KeepsTotals = totalsOf(s.Fleet) != nil
-	}
-	return resp, err
+	return s.Fleet.ReportRuntime(ctx, actor(ctx), req)
 }
 
 // repeated finds the first counter of a proxy that has one before it. Those of most

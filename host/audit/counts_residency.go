@@ -10,9 +10,6 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// Any host may chain these rows, also one of the previous release. That one rejects a record whose
-// keys have more dimensions, so the rest of a row is in its fields.
-
 // Flow counts calls by their regions. Calls of different intervals get separate rows, so that a late
 // report does not blur the time of the others. The flow's span must be set.
 func (c *Counts) Flow(f residency.Flow, interval time.Duration) {

@@ -80,8 +80,8 @@ func (n *Node) heartbeat(ctx context.Context, addr string, authorities []string)
 		}
 		if err := store.Save(tx, memberKey(n.o.HostID), &statev1.HostRecord{
 			Id: n.o.HostID, Version: n.o.Version, Grpc: addr, Process: n.process,
-			StartedMs: joined, SeenMs: now.UnixMilli(), Authorities: authorities, Installed: installed, RunsAfterPromotion: true,
-			EnforcesBoundaries: true, AccountsForCallers: true, Format: store.Format,
+			StartedMs: joined, SeenMs: now.UnixMilli(), Authorities: authorities, Installed: installed, Format: store.Format,
+			EnforcesBoundaries: true, AccountsForCallers: true, // the previous release records a gap for a host without these
 		}); err != nil {
 			return err
 		}
@@ -157,40 +157,7 @@ func (n *Node) Peers(tx store.ReadTx) ([]*statev1.HostRecord, error) {
 }
 
 // PeersWithin returns the other hosts that have sent a heartbeat within d.
-func (n *Node) PeersWithin(tx store.ReadTx, d time.Duration) ([]*statev1.HostRecord, error) {
-	return hostsWithin(tx, d, n.o.HostID)
-}
-
-// WithoutBoundaries lists the live hosts that ignore regions. One can join until the store's
-// format is raised.
-func WithoutBoundaries(tx store.ReadTx) ([]string, error) {
-	return liveHosts(tx, func(host *statev1.HostRecord) bool { return !host.EnforcesBoundaries })
-}
-
-// WithoutConnectionRules lists the live hosts that ignore mTLS and TCP services, which came with
-// format 2 of the store.
-func WithoutConnectionRules(tx store.ReadTx) ([]string, error) {
-	return liveHosts(tx, func(host *statev1.HostRecord) bool { return host.Format < 2 })
-}
-
-func liveHosts(tx store.ReadTx, matches func(*statev1.HostRecord) bool) (ids []string, _ error) {
-	hosts, err := hostsWithin(tx, memberGone, "")
-	for _, host := range hosts {
-		if matches(host) {
-			ids = append(ids, host.Id)
-		}
-	}
-	slices.Sort(ids)
-	return ids, err
-}
-
-// AnyWithoutAccounts reports whether a live host does not keep track of missing callers.
-func AnyWithoutAccounts(tx store.ReadTx) (bool, error) {
-	hosts, err := hostsWithin(tx, memberGone, "")
-	return slices.ContainsFunc(hosts, func(host *statev1.HostRecord) bool { return !host.AccountsForCallers }), err
-}
-
-func hostsWithin(tx store.ReadTx, d time.Duration, except string) (peers []*statev1.HostRecord, err error) {
+func (n *Node) PeersWithin(tx store.ReadTx, d time.Duration) (peers []*statev1.HostRecord, err error) {
 	entries, err := tx.Scan(memberIndex, uint64(max(tx.Now().Add(-d).UnixMilli(), 0)), store.MaxScore, 0)
 	if err != nil {
 		return nil, err
@@ -201,7 +168,7 @@ func hostsWithin(tx store.ReadTx, d time.Duration, except string) (peers []*stat
 		if err != nil {
 			return nil, err
 		}
-		if version != 0 && m.Id != except {
+		if version != 0 && m.Id != n.o.HostID {
 			peers = append(peers, m)
 		}
 	}

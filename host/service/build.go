@@ -345,7 +345,7 @@ func (s source) Build(tx store.ReadTx, service string, previous *snapshot.Built)
 func (s *Snapshot) built() *snapshot.Built {
 	s = cmp.Or(s.watched, s)
 	config := s.Config
-	var exempt *donav1.Boundaries // an older host sends this version without the mark
+	var exempt *donav1.Boundaries // a disk cache from an earlier release has this version without the mark
 	if config.Boundaries.GetExempt() {
 		exempt = config.Boundaries
 	}

@@ -38,11 +38,6 @@ func (s *Snapshot) AddConnectionStatus(tx store.ReadTx, reply *donav1.StatusRepl
 			status.WaitingEndpoints = append(status.WaitingEndpoints, e.id)
 		}
 	}
-	if s.Config.Connection != nil {
-		if err := requireCurrentHosts(tx, "the mTLS or TCP rules of this service"); err != nil {
-			reply.Warnings = append(reply.Warnings, err.Error())
-		}
-	}
 	if !status.PlaintextAccepted {
 		return nil
 	}

@@ -2,12 +2,9 @@ package service
 
 import (
 	"slices"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/cluster"
-	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
@@ -102,15 +99,6 @@ func (c connectionEditor) set(actor string, req *donav1.SetServicePolicyRequest)
 		return nil
 	}
 	return c.setPlaintext(actor, *req.Plaintext)
-}
-
-// requireCurrentHosts rejects a rule that some host of the cluster would ignore.
-func requireCurrentHosts(tx store.ReadTx, rule string) error {
-	old, err := cluster.WithoutConnectionRules(tx)
-	if err != nil || len(old) == 0 {
-		return err
-	}
-	return refusal.New(refusal.Precondition, "host %s is too old to enforce %s; upgrade it first", strings.Join(old, ", "), rule)
 }
 
 // applyConnections adds the rules to a snapshot that has its endpoints, but no views yet.

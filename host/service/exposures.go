@@ -22,8 +22,7 @@ func (x Exposures) Audit(ctx context.Context) error {
 	return x.plane.store.Update(ctx, store.Soft, func(tx store.Tx) error { return exposure.Audit(tx, x.plane.audit, x.plane.host) })
 }
 
-// EndOrphans ends the exposures whose endpoints have gone unnoticed: their records were corrupt, or a
-// host that does not know exposures removed them.
+// EndOrphans ends the exposures whose endpoints have gone unnoticed, as when their records were corrupt.
 func (x Exposures) EndOrphans(ctx context.Context) error {
 	const perTx = 64
 	var open []exposure.Exposure

@@ -69,7 +69,7 @@ func (c connectionEditor) setPlaintext(actor string, allowed bool) error {
 		return err
 	}
 	if !allowed && !forbidsPlaintext(record) {
-		if err := cmp.Or(requireCurrentHosts(c.tx, "mTLS"), c.requireMTLS()); err != nil {
+		if err := c.requireMTLS(); err != nil {
 			return err
 		}
 	}

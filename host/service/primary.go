@@ -172,9 +172,6 @@ func (c connectionEditor) setPrimary(actor, id, callerRegion string) error {
 	if proto.Equal(before, record) {
 		return nil
 	}
-	if err := requireCurrentHosts(c.tx, "the primary of a TCP service"); err != nil {
-		return err
-	}
 	if err := c.save(record); err != nil {
 		return err
 	}

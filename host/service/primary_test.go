@@ -1,7 +1,6 @@
 package service_test
 
 import (
-	"errors"
 	"net/netip"
 	"slices"
 	"strings"
@@ -217,25 +216,6 @@ func TestSecondDatabaseCannotTakeThePrimarysID(t *testing.T) {
 	w.end("a")
 	w.register(second) // a restart on another port
 	w.expectPrimaries("=a")
-}
-
-func TestRulesWaitForEveryHostToBeUpgraded(t *testing.T) {
-	join := func(w *world) {
-		w.update(func(tx store.Tx) error {
-			return errors.Join(store.Save(tx, "host/old", &statev1.HostRecord{Id: "old", EnforcesBoundaries: true}), tx.IndexPut("host", "old", uint64(tx.Now().UnixMilli())))
-		})
-	}
-	w, _ := newWorldWithClock(t)
-	join(w)
-	expectRefusal(t, w.tryRegister(instance("a", "v1", "tcp"), nil), refusal.Precondition, "host old is too old")
-	expectRefusal(t, w.allowPlaintext(false), refusal.Precondition, "host old is too old")
-
-	w, _ = newWorldWithClock(t)
-	w.register(instance("a", "v1", "tcp"))
-	w.register(instance("b", "v1", "tcp"))
-	join(w)
-	w.expectWarning("host old is too old")
-	expectRefusal(t, w.switchTo("b", ""), refusal.Precondition, "host old is too old")
 }
 
 func TestCorruptRuleBalancesNoDatabase(t *testing.T) {

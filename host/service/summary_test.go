@@ -180,7 +180,7 @@ func TestCountedExposures(t *testing.T) {
 	ack, _, err := service.NewReports(service.New(w.store, w.audit, "h1"), &counted{}, time.Now, nil).Take(t.Context(), developer, b)
 	must(t, err)
 	must(t, w.audit.Summarize(t.Context(), w.store, ""))
-	if sums, _ := w.chainedCounts("web"); !ack.ExposureCounts || sums["flag.exposure"] != 42 {
+	if sums, _ := w.chainedCounts("web"); sums["flag.exposure"] != 42 {
 		t.Errorf("ack %v, chained %v", ack, sums)
 	}
 }

@@ -62,7 +62,7 @@ func (c connectionEditor) checkConversion(beat *donav1.EndpointHeartbeat) (manua
 		return false, refusal.Field("tcp", "is set, but service %s has a rollout in progress: abort it first", c.service)
 	}
 	manual = len(peers) > 0 || slices.ContainsFunc(weights.Weights, func(w *donav1.VariantWeight) bool { return w.Weight > 0 && w.Variant != beat.Variant })
-	return manual, requireCurrentHosts(c.tx, "the primary of a TCP service")
+	return manual, nil
 }
 
 // admitHTTP rejects an endpoint without tcp, unless the service's TCP endpoints have all gone

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"slices"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/service/flags"
@@ -147,9 +145,6 @@ func (p *Plane) makeAutomatic(tx store.Tx, service, actor, reason string, eviden
 	}
 	if !exists {
 		changed = append(changed, "service")
-	}
-	if proto.Size(policy.Policy) == 0 { // the proxies of the previous release have a shorter default
-		policy.Policy.UpstreamTimeoutMs = uint32(limits.InitialUpstreamTimeout.Milliseconds())
 	}
 	policy.Policy.HoldNewVariants = true
 	if err := p.PutRolloutTemplate(tx, service, template); err != nil {

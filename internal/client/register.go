@@ -215,16 +215,12 @@ func (r *Registration) run(ctx context.Context) {
 	defer close(r.ended)
 	defer r.cancel()
 	retry := backoff.Backoff{Random: r.client.opts.Random, Max: maxRegisterBackoff}
-	ignoringTests := map[*host]bool{}
 	for avoid := hosts.None; ; {
 		h := r.client.next(avoid)
-		err := TestsOf(r).checkSupport(ctx, h, ignoringTests)
-		if err == nil {
-			err = r.stream(ctx, h, func() {
-				retry.Applied()
-				r.client.note(h, nil)
-			})
-		}
+		err := r.stream(ctx, h, func() {
+			retry.Applied()
+			r.client.note(h, nil)
+		})
 		select {
 		case <-r.leave:
 			if status.Code(err) == codes.Unavailable { // the host failed before it confirmed
@@ -241,7 +237,7 @@ func (r *Registration) run(ctx context.Context) {
 		r.setProblem(fmt.Errorf("register %s at host %s: %w", r.endpoint.ID, h.address, err))
 		changed, replaced := r.nudge, false
 		switch code := status.Code(err); {
-		case code == codes.InvalidArgument, errors.Is(err, ErrTestsUnsupported):
+		case code == codes.InvalidArgument:
 			close(r.refused) // another attempt would send the same
 			return
 		case code == codes.Aborted && protocol.ReasonOf(err) != protocol.LeaseExpired:

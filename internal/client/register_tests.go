@@ -2,12 +2,7 @@ package client
 
 import (
 	"context"
-	"crypto/rand"
-	"errors"
 	"time"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/internal/client/hosts"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -15,11 +10,6 @@ import (
 
 // testCallTimeout leaves time to renew a lease on another host.
 const testCallTimeout = 5 * time.Second
-
-// ErrTestsUnsupported means that no host can wait for an endpoint's tests, so it was not registered.
-var ErrTestsUnsupported = errors.New("the hosts are too old to run a release's tests; upgrade them, or release without --test")
-
-var errHostIgnoresTests = errors.New("the host is too old to run a release's tests")
 
 // ReleaseTests calls the service of that name for a registered endpoint. It is safe for concurrent use.
 type ReleaseTests struct{ registration *Registration }
@@ -60,15 +50,14 @@ func (t ReleaseTests) Report(ctx context.Context, leaseID string, results *donav
 
 type testCall func(context.Context, donav1.ReleaseTestsClient) error
 
-// call tries another host if one has failed or lacks the service. Every call may be repeated.
+// call tries another host if one has failed. Every call may be repeated.
 func (t ReleaseTests) call(ctx context.Context, do testCall) (err error) {
 	c := t.registration.client
 	first := c.next(hosts.None).place
 	for i := range c.hosts {
 		h := c.hosts[(first+i)%len(c.hosts)]
 		err = t.callHost(ctx, h, do)
-		tryNext := hostFailure(err) || status.Code(err) == codes.Unimplemented
-		if !tryNext || ctx.Err() != nil {
+		if !hostFailure(err) || ctx.Err() != nil {
 			break
 		}
 		c.note(h, err)
@@ -83,28 +72,4 @@ func (t ReleaseTests) callHost(ctx context.Context, h *host, do testCall) error 
 		return err
 	}
 	return do(ctx, donav1.NewReleaseTestsClient(h.conn))
-}
-
-// checkSupport keeps a new endpoint from a host that would ignore its tests and release it. ignoring
-// has the hosts that are known to do so.
-func (t ReleaseTests) checkSupport(ctx context.Context, h *host, ignoring map[*host]bool) error {
-	r := t.registration
-	if !r.endpoint.HasTests || r.LeaseID() != "" {
-		return nil
-	}
-	err := t.callHost(ctx, h, func(ctx context.Context, api donav1.ReleaseTestsClient) error {
-		_, err := api.RenewTests(ctx, t.lease(rand.Text())) // no such lease exists, so it changes nothing
-		return err
-	})
-	switch status.Code(err) {
-	case codes.OK, codes.Aborted:
-		return nil
-	case codes.Unimplemented:
-		ignoring[h] = true
-		if len(ignoring) == len(r.client.hosts) {
-			return ErrTestsUnsupported
-		}
-		return errHostIgnoresTests
-	}
-	return err
 }

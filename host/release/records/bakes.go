@@ -55,7 +55,7 @@ const (
 )
 
 // WhyBarred returns why a replaced variant must get no request, or "". The bake is consulted
-// because a host of release 0.9.0 records the cause only there.
+// because earlier releases stored the cause only there.
 func WhyBarred(h *statev1.VariantHistory, variant string) string {
 	for _, v := range h.GetVariants() {
 		if v.Variant == variant && v.Barred != "" {

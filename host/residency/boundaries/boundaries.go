@@ -6,12 +6,10 @@ package boundaries
 import (
 	"context"
 	"errors"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/cluster"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/residency/regions"
 	"github.com/dodona-project/dodona/host/service"
@@ -179,25 +177,12 @@ func (p *plan) apply(tx store.ReadTx, edit Edit) error {
 	if err != nil {
 		return err
 	}
-	if region != nil {
-		if err := checkHosts(tx); err != nil {
-			return err
-		}
-	}
 	if proto.Equal(region, p.after.Get(edit.name)) {
 		return nil
 	}
 	p.changed = append(p.changed, edit.name)
 	p.after, err = p.after.With(edit.name, region, tx.Now())
 	return err
-}
-
-func checkHosts(tx store.ReadTx) error {
-	older, err := cluster.WithoutBoundaries(tx)
-	if err != nil || len(older) == 0 {
-		return err
-	}
-	return refusal.New(refusal.Precondition, "regions require every host to run 0.9.0 or later; upgrade %s first", strings.Join(older, ", "))
 }
 
 func entry(actor, name string, c *donav1.RegionChange) audit.Entry {

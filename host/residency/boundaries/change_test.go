@@ -10,10 +10,8 @@ import (
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/residency/callerledger"
 	"github.com/dodona-project/dodona/host/residency/regions"
-	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/protocol/residency"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 func describe(change *donav1.RegionChange, err error) string {
@@ -104,13 +102,6 @@ func TestInvalidChanges(t *testing.T) {
 		rejects(&donav1.SetRegionRequest{Name: "a"}, refusal.Exhausted, "64 regions")
 		rejects(&donav1.SetRegionRequest{Name: "r0", Boundary: new("another")}, refusal.Exhausted, "16 boundaries")
 
-		c.update(func(tx store.Tx) error {
-			if err := store.Save(tx, "host/old", &statev1.HostRecord{Id: "old"}); err != nil {
-				return err
-			}
-			return tx.IndexPut("host", "old", uint64(tx.Now().UnixMilli()))
-		})
-		rejects(&donav1.SetRegionRequest{Name: "r0", Boundary: new("b1"), Force: true}, refusal.Precondition, "upgrade old first")
 		c.equal(describe(c.editor.Delete(c.t.Context(), "admin", &donav1.DeleteRegionRequest{Name: "r0"})), "applied: true")
 		c.equal(describe(c.editor.Delete(c.t.Context(), "admin", &donav1.DeleteRegionRequest{Name: "r0"})), "region r0 not found")
 	})

@@ -400,12 +400,12 @@ func TestIndexWaitsForReports(t *testing.T) {
 	})
 }
 
-func TestHostOfAnEarlierRelease(t *testing.T) {
+func TestCallersThatAnEarlierReleaseStored(t *testing.T) {
 	inCluster(t, func(c *cluster) {
 		host, _ := c.withBoundary()
 		a := c.startCaller(host, "a", "")
 		time.Sleep(time.Second)
-		c.update(func(tx store.Tx) error { // it takes a report, and loses a caller of its own
+		c.update(func(tx store.Tx) error { // its host took a report, and lost a caller of its own
 			a.batch(30)
 			now := tx.Now().UnixMilli()
 			c.must(store.Save(tx, session.FenceKey("orders/a"), &statev1.Fence{Sequence: a.sequence, LastUsedMs: now}))
@@ -417,7 +417,7 @@ func TestHostOfAnEarlierRelease(t *testing.T) {
 		c.equal(summarize(c.openGaps()), "disconnected 10.1.0.7 crossing x1 20s\nearlier_release  crossing x1 30s")
 		c.stopped.Store("old", true)
 		runFor(time.Minute, a)
-		c.expectGaps("earlier_release  crossing x6 30s", "disconnected 10.1.0.7 crossing x1 80s")
+		c.expectGaps("", "disconnected 10.1.0.7 crossing x1 80s")
 	})
 }
 

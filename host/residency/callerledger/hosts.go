@@ -1,74 +1,24 @@
 package callerledger
 
 import (
-	"context"
-	"slices"
-	"time"
-
-	"github.com/dodona-project/dodona/host/cluster"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/host/store/corruption"
 	"github.com/dodona-project/dodona/internal/protocol/residency"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// A host of an earlier release keeps no ledger, so the time in which it runs is a gap. The callers
-// that lose contact with it are entered in the ledger, with unknown rules.
+// A host of an earlier release kept no ledger. The callers that it left in the store are entered in
+// the ledger, with unknown rules. Package cluster records the time in which it ran as a gap.
 
-// hostReasons returns why the hosts do not account for every caller, and those that ignore the regions.
-// A host that has stopped counts until its callers have been taken over.
-func hostReasons(tx store.ReadTx) (reasons []residency.Reason, older []string, err error) {
-	listed, err := tx.Scan(hostsIndex, 0, store.MaxScore, 0)
-	if err != nil {
-		return nil, nil, err
-	}
-	isRunning, err := cluster.AnyWithoutAccounts(tx)
-	if corruption.Ignore(err) != nil {
-		return nil, nil, err
-	}
-	if isRunning || slices.ContainsFunc(listed, func(e store.Entry) bool { return e.Score != keepsLedger }) {
-		reasons = append(reasons, residency.EarlierRelease)
-	}
-	if older, err = cluster.WithoutBoundaries(tx); len(older) > 0 {
-		reasons = append(reasons, residency.OlderHost)
-	}
-	return reasons, older, corruption.Ignore(err)
-}
-
-func hostGaps(reasons []residency.Reason, fromMS, toMS int64) (gaps []residency.Gap) {
-	for _, reason := range reasons {
-		gaps = append(gaps, residency.Gap{Reason: reason, Risk: residency.MayCross, Count: 1, FromMS: fromMS, ToMS: toMS})
-	}
-	return gaps
-}
-
-// openHostGaps covers the time that the sweeps have not recorded yet.
+// openHostGaps covers the time until a sweep has taken over the callers of such a host.
 func (a *assessor) openHostGaps(tx store.ReadTx) ([]residency.Gap, error) {
 	if !a.table.Defined() {
 		return nil, nil
 	}
-	reasons, _, err := hostReasons(tx)
-	return hostGaps(reasons, a.now-stallTime.Milliseconds(), a.now), err
-}
-
-// auditHosts records the time since the previous sweep, if such a host has run in it.
-func (t *Tracker) auditHosts(ctx context.Context, s survey) error {
-	reasons := slices.Concat(s.reasons, t.hostReasons)
-	if len(reasons) > 0 {
-		if err := t.update(ctx, func(w *writer) error {
-			fromMS := t.sweptMS
-			if fromMS == 0 {
-				fromMS = s.now - time.Since(t.started).Milliseconds()
-			}
-			slices.Sort(reasons)
-			w.counted = hostGaps(slices.Compact(slices.Clone(reasons)), fromMS, w.now)
-			return nil
-		}); err != nil {
-			return err
-		}
+	listed, err := tx.Scan(hostsIndex, 0, keepsLedger-1, 1)
+	if err != nil || len(listed) == 0 {
+		return nil, err
 	}
-	t.sweptMS, t.hostReasons = s.now, s.reasons
-	return nil
+	return []residency.Gap{{Reason: residency.EarlierRelease, Risk: residency.MayCross, Count: 1, FromMS: a.now - stallTime.Milliseconds(), ToMS: a.now}}, nil
 }
 
 // markLeft notes that a client has no watch left, although this host has not seen it leave. If a host

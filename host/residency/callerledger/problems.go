@@ -18,8 +18,7 @@ import (
 
 const maxProblems = 200
 
-// Alarms describes this host's callers whose address contradicts their region, and the hosts that
-// ignore the regions.
+// Alarms describes this host's callers whose address contradicts their region.
 func (t *Tracker) Alarms() []string {
 	if alarms := t.alarms.Load(); alarms != nil {
 		return *alarms
@@ -30,9 +29,6 @@ func (t *Tracker) Alarms() []string {
 // publishProblems shares this host's clients whose region is in doubt.
 func (t *Tracker) publishProblems(ctx context.Context, s survey) error {
 	problems, alarms := t.inspect(s.table)
-	for _, host := range s.older {
-		alarms = append(alarms, fmt.Sprintf("host %s ignores regions, so its callers are not kept inside their boundaries: upgrade or stop it", host))
-	}
 	t.alarms.Store(&alarms)
 	if proto.Equal(problems, cmp.Or(t.problems, &statev1.PresenceProblems{})) {
 		return nil

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/protocol/residency"
 )
 
 // survey is what a sweep reads first, so that an idle host writes nothing.
@@ -16,9 +15,7 @@ type survey struct {
 	*assessor
 	listed  bool // this process is in hostsIndex
 	stopped []stoppedHost
-	reasons []residency.Reason // see hostReasons
-	older   []string           // the hosts that ignore the regions
-	due     bool               // a record has expired
+	due     bool // a record has expired
 }
 
 type stoppedHost struct {
@@ -36,9 +33,6 @@ func (t *Tracker) sweep(ctx context.Context) error {
 	}
 	if !s.listed { // another host took this one for stopped, or the store has lost data
 		t.rewriteAll()
-	}
-	if err := t.auditHosts(ctx, s); err != nil {
-		return err
 	}
 	for s.due {
 		if err := t.update(ctx, func(w *writer) (err error) {
@@ -80,10 +74,7 @@ func (t *Tracker) survey(tx store.ReadTx) (s survey, err error) {
 			s.stopped = append(s.stopped, stoppedHost{e, lastSeen})
 		}
 	}
-	if s.table.Defined() {
-		s.reasons, s.older, err = hostReasons(tx)
-	}
-	return s, err
+	return s, nil
 }
 
 // dueQueries select the callers that have expired, and then the clients that need attention.
@@ -91,7 +82,7 @@ func dueQueries(nowMS int64, limit int) []store.ScanQuery {
 	return []store.ScanQuery{
 		{Index: expiryIndex, To: uint64(nowMS), Limit: limit},
 		{Index: endedIndex, To: uint64(nowMS), Limit: limit},
-		// A host that keeps no ledger lists a missing client here, and later as ended for a day.
+		// A host that kept no ledger listed a missing client here, and later as ended for a day.
 		{Index: missingIndex, To: store.MaxScore, Limit: limit},
 		{Index: endedIndex, From: uint64(nowMS + 2*closedKept.Milliseconds()), To: store.MaxScore, Limit: limit},
 	}

@@ -6,7 +6,6 @@
 // The ledger has a Caller record for each caller, and its latest account is in its fence. A caller is
 // accounted for up to some time, and is an open gap from there on. The gap disappears if the caller
 // proves that the store has all of its calls, and otherwise goes into the audit log when it closes.
-// The two records are separate because a host of the previous release rewrites and expires the first.
 //
 // Package api feeds the [Tracker]. Package reports looks callers up and passes on their accounts, and
 // package boundaries lists them to show the effect of a change.
@@ -26,7 +25,6 @@ import (
 	"github.com/dodona-project/dodona/host/residency/regions"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/process/backoff"
-	"github.com/dodona-project/dodona/internal/protocol/residency"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -121,11 +119,8 @@ type Tracker struct {
 	looser atomic.Pointer[[]looserGroup]
 
 	// Only Run uses these.
-	started     time.Time
-	problems    *statev1.PresenceProblems // as last written
-	sweptMS     int64                     // when the hosts were last audited, by the store's clock
-	hostReasons []residency.Reason        // as of then
-	reviewed    time.Time                 // when every caller was last reviewed
+	problems *statev1.PresenceProblems // as last written
+	reviewed time.Time                 // when every caller was last reviewed
 
 	mu        sync.Mutex
 	clients   map[string]*client // by key
@@ -155,7 +150,7 @@ type watch struct {
 // New returns a Tracker, which writes nothing until Run.
 func New(st store.Store, log *audit.Log, hosts Hosts) *Tracker {
 	return &Tracker{
-		store: st, audit: log, hosts: hosts, wake: make(chan struct{}, 1), started: time.Now(),
+		store: st, audit: log, hosts: hosts, wake: make(chan struct{}, 1),
 		clients: map[string]*client{}, changed: map[string]bool{}, confirmed: map[string]bool{},
 	}
 }

@@ -179,7 +179,7 @@ func (r *Ingester) Take(ctx context.Context, by Reporter, b *donav1.StatsBatch) 
 	if one.result.err != nil {
 		return nil, nil, one.result.err
 	}
-	ack = &donav1.ReportAck{AcceptedSequence: b.Sequence, Dropped: one.result.dropped, ExposureCounts: true}
+	ack = &donav1.ReportAck{AcceptedSequence: b.Sequence, Dropped: one.result.dropped}
 	var delay time.Duration
 	if b.AcceptsDelay {
 		delay = r.delay(one)

@@ -1101,8 +1101,9 @@ type RegisterWorkerResponse struct {
 	MaxOutcomeBatch    uint32                 `protobuf:"varint,7,opt,name=max_outcome_batch,json=maxOutcomeBatch,proto3" json:"max_outcome_batch,omitempty"` // min(512, max_runtime_counters)
 	ProtocolVersion    uint32                 `protobuf:"varint,8,opt,name=protocol_version,json=protocolVersion,proto3" json:"protocol_version,omitempty"`
 	// How long a worker may keep requests in flight after max_stale_age; absent = 10 s.
-	SafetyMargin  *durationpb.Duration `protobuf:"bytes,9,opt,name=safety_margin,json=safetyMargin,proto3" json:"safety_margin,omitempty"`
-	KeepsTotals   bool                 `protobuf:"varint,10,opt,name=keeps_totals,json=keepsTotals,proto3" json:"keeps_totals,omitempty"` // the host has a use for outcomes that only end a request
+	SafetyMargin *durationpb.Duration `protobuf:"bytes,9,opt,name=safety_margin,json=safetyMargin,proto3" json:"safety_margin,omitempty"`
+	// Deprecated: Marked as deprecated in controlplane/v1/controlplane.proto.
+	KeepsTotals   bool `protobuf:"varint,10,opt,name=keeps_totals,json=keepsTotals,proto3" json:"keeps_totals,omitempty"` // not set; every host accepts outcomes that only end a request
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1200,6 +1201,7 @@ func (x *RegisterWorkerResponse) GetSafetyMargin() *durationpb.Duration {
 	return nil
 }
 
+// Deprecated: Marked as deprecated in controlplane/v1/controlplane.proto.
 func (x *RegisterWorkerResponse) GetKeepsTotals() bool {
 	if x != nil {
 		return x.KeepsTotals
@@ -2773,7 +2775,8 @@ type ReportRuntimeResponse struct {
 	ReleasedProxyIds []string               `protobuf:"bytes,3,rep,name=released_proxy_ids,json=releasedProxyIds,proto3" json:"released_proxy_ids,omitempty"`
 	// Set only for a draining worker that still owns proxies. If it exits now, they stay
 	// unavailable until the host declares it dead.
-	OwnsProxies   bool `protobuf:"varint,4,opt,name=owns_proxies,json=ownsProxies,proto3" json:"owns_proxies,omitempty"`
+	OwnsProxies bool `protobuf:"varint,4,opt,name=owns_proxies,json=ownsProxies,proto3" json:"owns_proxies,omitempty"`
+	// Deprecated: Marked as deprecated in controlplane/v1/controlplane.proto.
 	KeepsTotals   bool `protobuf:"varint,5,opt,name=keeps_totals,json=keepsTotals,proto3" json:"keeps_totals,omitempty"` // as in RegisterWorkerResponse
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2837,6 +2840,7 @@ func (x *ReportRuntimeResponse) GetOwnsProxies() bool {
 	return false
 }
 
+// Deprecated: Marked as deprecated in controlplane/v1/controlplane.proto.
 func (x *ReportRuntimeResponse) GetKeepsTotals() bool {
 	if x != nil {
 		return x.KeepsTotals
@@ -5987,7 +5991,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x0fmax_connections\x18\x06 \x01(\rR\x0emaxConnections\x12\x14\n" +
 	"\x05build\x18\a \x01(\tR\x05build\x12#\n" +
 	"\raccept_socks4\x18\n" +
-	" \x01(\bR\facceptSocks4\"\x8d\x04\n" +
+	" \x01(\bR\facceptSocks4\"\x91\x04\n" +
 	"\x16RegisterWorkerResponse\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x01 \x01(\tR\tsessionId\x12'\n" +
@@ -5999,9 +6003,9 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x14max_runtime_counters\x18\x06 \x01(\rR\x12maxRuntimeCounters\x12*\n" +
 	"\x11max_outcome_batch\x18\a \x01(\rR\x0fmaxOutcomeBatch\x12)\n" +
 	"\x10protocol_version\x18\b \x01(\rR\x0fprotocolVersion\x12>\n" +
-	"\rsafety_margin\x18\t \x01(\v2\x19.google.protobuf.DurationR\fsafetyMargin\x12!\n" +
+	"\rsafety_margin\x18\t \x01(\v2\x19.google.protobuf.DurationR\fsafetyMargin\x12%\n" +
 	"\fkeeps_totals\x18\n" +
-	" \x01(\bR\vkeepsTotals\"\xb4\x02\n" +
+	" \x01(\bB\x02\x18\x01R\vkeepsTotals\"\xb4\x02\n" +
 	"\x15WatchSnapshotsRequest\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x1d\n" +
 	"\n" +
@@ -6169,13 +6173,13 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x06active\x18\x02 \x01(\rR\x06active\x12\x1a\n" +
 	"\breserved\x18\x03 \x01(\rR\breserved\x12\x1a\n" +
 	"\bdraining\x18\x04 \x01(\bR\bdraining\x12\x1a\n" +
-	"\bsessions\x18\x05 \x01(\rR\bsessions\"\xe2\x01\n" +
+	"\bsessions\x18\x05 \x01(\rR\bsessions\"\xe6\x01\n" +
 	"\x15ReportRuntimeResponse\x12+\n" +
 	"\x11accepted_sequence\x18\x01 \x01(\x04R\x10acceptedSequence\x12(\n" +
 	"\x10revoke_proxy_ids\x18\x02 \x03(\tR\x0erevokeProxyIds\x12,\n" +
 	"\x12released_proxy_ids\x18\x03 \x03(\tR\x10releasedProxyIds\x12!\n" +
-	"\fowns_proxies\x18\x04 \x01(\bR\vownsProxies\x12!\n" +
-	"\fkeeps_totals\x18\x05 \x01(\bR\vkeepsTotals\"\xe9\x01\n" +
+	"\fowns_proxies\x18\x04 \x01(\bR\vownsProxies\x12%\n" +
+	"\fkeeps_totals\x18\x05 \x01(\bB\x02\x18\x01R\vkeepsTotals\"\xe9\x01\n" +
 	"\fOutcomeBatch\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x1d\n" +
 	"\n" +

@@ -6074,7 +6074,8 @@ type ReportAck struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	AcceptedSequence uint64                 `protobuf:"varint,1,opt,name=accepted_sequence,json=acceptedSequence,proto3" json:"accepted_sequence,omitempty"`
 	Dropped          uint32                 `protobuf:"varint,2,opt,name=dropped,proto3" json:"dropped,omitempty"`
-	ExposureCounts   bool                   `protobuf:"varint,3,opt,name=exposure_counts,json=exposureCounts,proto3" json:"exposure_counts,omitempty"` // always true: the host accepts Exposure.count
+	// Deprecated: Marked as deprecated in dona/v1/control.proto.
+	ExposureCounts bool `protobuf:"varint,3,opt,name=exposure_counts,json=exposureCounts,proto3" json:"exposure_counts,omitempty"` // not set; every host accepts Exposure.count
 	// Services whose canary this report cannot get rolled back. The caller should avoid a
 	// failing one by itself.
 	UnattendedServices []string `protobuf:"bytes,4,rep,name=unattended_services,json=unattendedServices,proto3" json:"unattended_services,omitempty"`
@@ -6130,6 +6131,7 @@ func (x *ReportAck) GetDropped() uint32 {
 	return 0
 }
 
+// Deprecated: Marked as deprecated in dona/v1/control.proto.
 func (x *ReportAck) GetExposureCounts() bool {
 	if x != nil {
 		return x.ExposureCounts
@@ -13258,11 +13260,11 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12'\n" +
 	"\x0frejected_reason\x18\x03 \x01(\tR\x0erejectedReason\x12%\n" +
-	"\x0ebusy_endpoints\x18\x04 \x03(\tR\rbusyEndpoints\"\xc7\x01\n" +
+	"\x0ebusy_endpoints\x18\x04 \x03(\tR\rbusyEndpoints\"\xcb\x01\n" +
 	"\tReportAck\x12+\n" +
 	"\x11accepted_sequence\x18\x01 \x01(\x04R\x10acceptedSequence\x12\x18\n" +
-	"\adropped\x18\x02 \x01(\rR\adropped\x12'\n" +
-	"\x0fexposure_counts\x18\x03 \x01(\bR\x0eexposureCounts\x12/\n" +
+	"\adropped\x18\x02 \x01(\rR\adropped\x12+\n" +
+	"\x0fexposure_counts\x18\x03 \x01(\bB\x02\x18\x01R\x0eexposureCounts\x12/\n" +
 	"\x13unattended_services\x18\x04 \x03(\tR\x12unattendedServices\x12\x19\n" +
 	"\bdelay_ms\x18\x05 \x01(\rR\adelayMs\"\xd8\r\n" +
 	"\x13StartRolloutRequest\x12\x18\n" +

@@ -70,8 +70,6 @@ type ControlPlaneClient interface {
 	//   fields 1 to 6 (empty means unchanged) or has a utilization outside 0 to 1. The
 	//   lease ends. Also: tcp differs from the service's other endpoints, or a running TCP
 	//   endpoint at another address has this ID.
-	// - FAILED_PRECONDITION: the service would become a TCP service, and a host of the
-	//   cluster is too old for that.
 	// - ABORTED: a newer stream registered the same endpoint, or the lease expired.
 	//   Register again.
 	// - RESOURCE_EXHAUSTED: the endpoint, snapshot size or service limit is reached; or
@@ -325,8 +323,7 @@ type ControlPlaneClient interface {
 	//   is invalid; probe_config has no probe.
 	// - FAILED_PRECONDITION: hold_new_variants is set while several variants serve without
 	//   weights; plaintext is false while an endpoint without mTLS has traffic; primary is not
-	//   an eligible TCP endpoint that the callers may use; a host of the cluster is too old
-	//   for either.
+	//   an eligible TCP endpoint that the callers may use.
 	// - RESOURCE_EXHAUSTED: the snapshot size or service limit is reached.
 	// - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
 	//   configuration.
@@ -754,8 +751,6 @@ type ControlPlaneServer interface {
 	//   fields 1 to 6 (empty means unchanged) or has a utilization outside 0 to 1. The
 	//   lease ends. Also: tcp differs from the service's other endpoints, or a running TCP
 	//   endpoint at another address has this ID.
-	// - FAILED_PRECONDITION: the service would become a TCP service, and a host of the
-	//   cluster is too old for that.
 	// - ABORTED: a newer stream registered the same endpoint, or the lease expired.
 	//   Register again.
 	// - RESOURCE_EXHAUSTED: the endpoint, snapshot size or service limit is reached; or
@@ -1009,8 +1004,7 @@ type ControlPlaneServer interface {
 	//   is invalid; probe_config has no probe.
 	// - FAILED_PRECONDITION: hold_new_variants is set while several variants serve without
 	//   weights; plaintext is false while an endpoint without mTLS has traffic; primary is not
-	//   an eligible TCP endpoint that the callers may use; a host of the cluster is too old
-	//   for either.
+	//   an eligible TCP endpoint that the callers may use.
 	// - RESOURCE_EXHAUSTED: the snapshot size or service limit is reached.
 	// - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
 	//   configuration.

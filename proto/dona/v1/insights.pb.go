@@ -157,7 +157,7 @@ type ListServiceSummariesReply struct {
 	Services      []*ServiceSummary      `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"`
 	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"` // empty on the last page
 	Total         uint32                 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`                                       // services that match query and live_only, on all pages
-	View          SummaryView            `protobuf:"varint,4,opt,name=view,proto3,enum=dona.v1.SummaryView" json:"view,omitempty"`                // as requested, unless the host is too old for views
+	View          SummaryView            `protobuf:"varint,4,opt,name=view,proto3,enum=dona.v1.SummaryView" json:"view,omitempty"`                // as requested; only the CLI of the previous release reads it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

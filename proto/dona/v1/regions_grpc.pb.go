@@ -41,8 +41,8 @@ type RegionsClient interface {
 	// Errors:
 	// - INVALID_ARGUMENT: a name or a network is invalid; there are more than 64 networks; networks
 	//   is combined with clear_networks.
-	// - FAILED_PRECONDITION: a host of the cluster is too old to enforce boundaries; the stored
-	//   regions are corrupt, and force is not set, or neither a boundary nor release_callers is.
+	// - FAILED_PRECONDITION: the stored regions are corrupt, and force is not set, or neither a
+	//   boundary nor release_callers is.
 	// - RESOURCE_EXHAUSTED: there would be more than 64 regions or 16 boundaries.
 	//
 	// Durability: durable.
@@ -162,8 +162,8 @@ type RegionsServer interface {
 	// Errors:
 	// - INVALID_ARGUMENT: a name or a network is invalid; there are more than 64 networks; networks
 	//   is combined with clear_networks.
-	// - FAILED_PRECONDITION: a host of the cluster is too old to enforce boundaries; the stored
-	//   regions are corrupt, and force is not set, or neither a boundary nor release_callers is.
+	// - FAILED_PRECONDITION: the stored regions are corrupt, and force is not set, or neither a
+	//   boundary nor release_callers is.
 	// - RESOURCE_EXHAUSTED: there would be more than 64 regions or 16 boundaries.
 	//
 	// Durability: durable.

@@ -36,8 +36,7 @@ const (
 // An endpoint calls ClaimTests every second while VariantStatus.rollout is PENDING. With a task, it
 // calls RenewTests every 5 s until ReportTests has succeeded. Any host serves any of these calls.
 //
-// A host that predates this service returns UNIMPLEMENTED, and ignores has_tests. The tests were
-// part of a rollout only if its RolloutStatus.tests is set.
+// The tests were part of a rollout only if its RolloutStatus.tests is set.
 type ReleaseTestsClient interface {
 	// Leases the run to the calling endpoint, if the rollout waits for it. The reply has no task if the
 	// tests are not due, another endpoint has the lease, this one is not eligible, or stable has no
@@ -128,8 +127,7 @@ func (c *releaseTestsClient) ReportTests(ctx context.Context, in *ReportTestsReq
 // An endpoint calls ClaimTests every second while VariantStatus.rollout is PENDING. With a task, it
 // calls RenewTests every 5 s until ReportTests has succeeded. Any host serves any of these calls.
 //
-// A host that predates this service returns UNIMPLEMENTED, and ignores has_tests. The tests were
-// part of a rollout only if its RolloutStatus.tests is set.
+// The tests were part of a rollout only if its RolloutStatus.tests is set.
 type ReleaseTestsServer interface {
 	// Leases the run to the calling endpoint, if the rollout waits for it. The reply has no task if the
 	// tests are not due, another endpoint has the lease, this one is not eligible, or stable has no

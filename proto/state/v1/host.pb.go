@@ -34,10 +34,9 @@ type HostRecord struct {
 	Process            string                 `protobuf:"bytes,6,opt,name=process,proto3" json:"process,omitempty"`                                                     // two processes with one id are two data directories that were one
 	Authorities        []string               `protobuf:"bytes,7,rep,name=authorities,proto3" json:"authorities,omitempty"`                                             // key ids of the authorities whose keys it has
 	Installed          *HostPlugins           `protobuf:"bytes,15,opt,name=installed,proto3" json:"installed,omitempty"`                                                // absent if the host does not report its plugins
-	RunsAfterPromotion bool                   `protobuf:"varint,16,opt,name=runs_after_promotion,json=runsAfterPromotion,proto3" json:"runs_after_promotion,omitempty"` // always true; only hosts of 0.9.0 read it
-	EnforcesBoundaries bool                   `protobuf:"varint,17,opt,name=enforces_boundaries,json=enforcesBoundaries,proto3" json:"enforces_boundaries,omitempty"`   // it knows regions
+	EnforcesBoundaries bool                   `protobuf:"varint,17,opt,name=enforces_boundaries,json=enforcesBoundaries,proto3" json:"enforces_boundaries,omitempty"`   // always true; only the previous release reads it
 	Format             uint32                 `protobuf:"varint,18,opt,name=format,proto3" json:"format,omitempty"`                                                     // the newest store format that it supports; 0 = 1
-	AccountsForCallers bool                   `protobuf:"varint,19,opt,name=accounts_for_callers,json=accountsForCallers,proto3" json:"accounts_for_callers,omitempty"` // it keeps Caller records
+	AccountsForCallers bool                   `protobuf:"varint,19,opt,name=accounts_for_callers,json=accountsForCallers,proto3" json:"accounts_for_callers,omitempty"` // always true; only the previous release reads it
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -126,13 +125,6 @@ func (x *HostRecord) GetInstalled() *HostPlugins {
 		return x.Installed
 	}
 	return nil
-}
-
-func (x *HostRecord) GetRunsAfterPromotion() bool {
-	if x != nil {
-		return x.RunsAfterPromotion
-	}
-	return false
 }
 
 func (x *HostRecord) GetEnforcesBoundaries() bool {
@@ -671,7 +663,7 @@ var File_state_v1_host_proto protoreflect.FileDescriptor
 
 const file_state_v1_host_proto_rawDesc = "" +
 	"\n" +
-	"\x13state/v1/host.proto\x12\bstate.v1\x1a\x1ddona/v1/cluster_plugins.proto\"\xa0\x03\n" +
+	"\x13state/v1/host.proto\x12\bstate.v1\x1a\x1ddona/v1/cluster_plugins.proto\"\xf4\x02\n" +
 	"\n" +
 	"HostRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -682,11 +674,10 @@ const file_state_v1_host_proto_rawDesc = "" +
 	"\aseen_ms\x18\x05 \x01(\x03R\x06seenMs\x12\x18\n" +
 	"\aprocess\x18\x06 \x01(\tR\aprocess\x12 \n" +
 	"\vauthorities\x18\a \x03(\tR\vauthorities\x123\n" +
-	"\tinstalled\x18\x0f \x01(\v2\x15.state.v1.HostPluginsR\tinstalled\x120\n" +
-	"\x14runs_after_promotion\x18\x10 \x01(\bR\x12runsAfterPromotion\x12/\n" +
+	"\tinstalled\x18\x0f \x01(\v2\x15.state.v1.HostPluginsR\tinstalled\x12/\n" +
 	"\x13enforces_boundaries\x18\x11 \x01(\bR\x12enforcesBoundaries\x12\x16\n" +
 	"\x06format\x18\x12 \x01(\rR\x06format\x120\n" +
-	"\x14accounts_for_callers\x18\x13 \x01(\bR\x12accountsForCallers\"@\n" +
+	"\x14accounts_for_callers\x18\x13 \x01(\bR\x12accountsForCallersJ\x04\b\x10\x10\x11\"@\n" +
 	"\n" +
 	"FormatWait\x12\x19\n" +
 	"\bsince_ms\x18\x01 \x01(\x03R\asinceMs\x12\x17\n" +

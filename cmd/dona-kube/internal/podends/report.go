@@ -6,9 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/dodona-project/dodona/internal/process/backoff"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -39,8 +36,7 @@ func (r *Reporter) Run(ctx context.Context) {
 		if err != nil {
 			host = (host + 1) % len(r.Hosts)
 		}
-		// An older host lacks the RPCs, and has no use for them.
-		failed := err != nil && status.Code(err) != codes.Unimplemented && ctx.Err() == nil
+		failed := err != nil && ctx.Err() == nil
 		if failed && !failing {
 			r.Log.Warn("cannot report stopped pods; retrying", "error", err)
 		}

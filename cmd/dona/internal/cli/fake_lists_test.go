@@ -15,9 +15,6 @@ import (
 // ListServiceSummaries has one service on each page, with the fields of every view.
 func (f *fakeHost) ListServiceSummaries(_ context.Context, r *donav1.ListServiceSummariesRequest) (*donav1.ListServiceSummariesReply, error) {
 	reply := &donav1.ListServiceSummariesReply{View: r.View}
-	if f.viewless {
-		reply.View = 0
-	}
 	names := slices.Sorted(maps.Keys(f.services))
 	first, _ := slices.BinarySearch(names, r.PageToken)
 	if first == len(names) {

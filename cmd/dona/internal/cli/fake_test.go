@@ -46,7 +46,6 @@ type fakeHost struct {
 	drops     int    // watches that break after their first reply
 	leaves    bool   // the host goes with the next watch, after its first reply
 	corrupt   string // a service whose records cannot be read
-	viewless  bool   // it ignores the view of a list of services
 	callers   fakeCallers
 	last      proto.Message
 	version   uint64

@@ -47,7 +47,6 @@ func fakeOf(ts *testscript.TestScript) *fakeHost { return ts.Value(hostKey{}).(*
 //	host refuse CODE TEXT...  answer everything with an error
 //	host full           reject everything, because its store is full
 //	host corrupt NAME   it cannot read this service for a list or an export
-//	host viewless       it is too old for the views of a list of services
 //	host silent         answer nothing
 //	host drop           break the next two watches after their first reply, and
 //	                    end the next two followed logs after their last line
@@ -123,8 +122,6 @@ func hostCommand(ts *testscript.TestScript, _ bool, args []string) {
 		}
 	case "corrupt":
 		f.corrupt = args[1]
-	case "viewless":
-		f.viewless = true
 	case "plugins":
 		reply := &donav1.ListPluginsReply{}
 		ts.Check(protojson.Unmarshal([]byte(ts.ReadFile(args[1])), reply))

@@ -21,10 +21,7 @@ const confirmTimeout = 3 * time.Second
 func (c *Conn) PrintRuleChange(service string, m proto.Message, text func() []string) error {
 	a := c.owner
 	looser, err := c.awaitCallers(service)
-	switch {
-	case HasKind(err, "UNIMPLEMENTED"):
-		a.Warnf("the host at %s is too old to list the callers that have not received this change", c.Target)
-	case err != nil:
+	if err != nil {
 		a.Warnf("the change is stored, but some callers may not have received it; check with dona caller list --looser (%v)", err)
 	}
 	if !a.JSON {

@@ -19,7 +19,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/dodona-project/dodona/internal/client"
 	"github.com/dodona-project/dodona/internal/process/childproc"
 	"github.com/dodona-project/dodona/internal/process/polling"
 	"github.com/dodona-project/dodona/internal/protocol"
@@ -264,7 +263,7 @@ func permanent(err error) bool {
 	case codes.Unauthenticated:
 		return protocol.ReasonOf(err) != protocol.StaleCertificate
 	}
-	return errors.Is(err, client.ErrTestsUnsupported)
+	return false
 }
 
 // setHealth registers on first use, so a crash during startup is also reported.

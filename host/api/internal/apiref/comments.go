@@ -13,7 +13,7 @@ type comments map[string]string
 var (
 	opening = regexp.MustCompile(`^(message|enum|service|oneof) (\w+) \{(\})?$`)
 	method  = regexp.MustCompile(`^rpc (\w+)\(`)
-	member  = regexp.MustCompile(`^(?:repeated |optional )?(?:map<[\w., ]+>|[\w.]+) ?(\w+)? = \d+;$`)
+	member  = regexp.MustCompile(`^(?:repeated |optional )?(?:map<[\w., ]+>|[\w.]+) ?(\w+)? = \d+(?: \[deprecated = true\])?;$`)
 	value   = regexp.MustCompile(`^(\w+) = -?\d+;$`)
 )
 

@@ -189,10 +189,6 @@ func showPolicy(a *cliapp.App, c *cliapp.Conn, applied *donav1.SetServicePolicyR
 	if err != nil {
 		return err
 	}
-	setsConnections := applied.Plaintext != nil || applied.GetPrimary() != ""
-	if setsConnections && reply.GetConnections() == nil { // it has ignored the fields that it does not know
-		return cliapp.Failf("UNIMPLEMENTED", "the host at %s is too old for --plaintext and --primary; upgrade it first", c.Target)
-	}
 	if applied.GetStrategy() != "" || applied.GetStrategyConfig() != nil {
 		reply = awaitNextPlan(c, reply)
 	}

@@ -13,9 +13,6 @@ func listSummaries(c *cliapp.Conn, view donav1.SummaryView) (all []*donav1.Servi
 		if err != nil {
 			return nil, nil, err
 		}
-		if page.View != view {
-			return nil, nil, cliapp.Failf("UNIMPLEMENTED", "a host at %s is too old to show all services at once; name a SERVICE, or pass an upgraded host in --host", c.Target)
-		}
 		for _, summary := range page.Services {
 			if summary.Error != "" {
 				corrupt = append(corrupt, summary.Service)

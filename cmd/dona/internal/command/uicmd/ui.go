@@ -12,8 +12,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
@@ -44,22 +42,7 @@ machine who has the link can act as you until you stop the command.`,
 	return cmd
 }
 
-// requireCurrentHost rejects a host that does not report what the console shows, whose pages
-// would be empty or false. Any other response to the empty request proves that it does.
-func requireCurrentHost(c *cliapp.Conn) error {
-	ctx, cancel := context.WithTimeout(c.Ctx, c.Timeout)
-	defer cancel()
-	_, err := donav1.NewInsightsClient(c.GRPC).GetReleaseActions(ctx, &donav1.GetReleaseActionsRequest{})
-	if status.Code(err) == codes.Unimplemented {
-		return cliapp.Failf("UNIMPLEMENTED", "a host at %s is too old for this console; open its own at /ui/, or pass an upgraded host in --host", c.Target)
-	}
-	return nil
-}
-
 func serveUI(a *cliapp.App, c *cliapp.Conn, port uint) error {
-	if err := requireCurrentHost(c); err != nil {
-		return err
-	}
 	caller, err := cliapp.Call(c, "sign in", donav1.NewAccessClient(c.GRPC).GetCaller, &donav1.GetCallerRequest{})
 	if err != nil {
 		return err

@@ -161,7 +161,7 @@ func (r Request) resolveSite(s Settings, isFirst bool) Settings {
 		s.WholeSite = true
 		s.Inspect = true
 	}
-	if s.Explore == explore.Links { // release 0.9.0 generated it; a user's own is in RUN_ARGS or a service file
+	if s.Explore == explore.Links { // earlier releases generated it; a user's own is in RUN_ARGS or a service file
 		s.Explore = explore.Sitemap
 	}
 	s.Explore = cmp.Or(r.Explore, s.Explore)
