@@ -67,6 +67,7 @@ func TestCausesOfRollouts(t *testing.T) {
 
 		// A host of 0.8.0 has replaced the reason of a later host.
 		`reason: "aborted by an operator" cause {cause: CAUSE_BREACH breached_check: "q" reason_crc32: 1}`: "CAUSE_OPERATOR ",
+		`reason: "aborted by an operator" cause {cause: CAUSE_BREACH breached_check: "q"}`:                 "CAUSE_BREACH q",
 	} {
 		got := decode(t, fromText(t, &statev1.Rollout{}, fmt.Sprintf(`id: "b" %s previous {id: "a" %[1]s}`, record)))
 		for _, r := range []*statev1.Rollout{got, got.Previous} {

@@ -10,7 +10,8 @@ import (
 )
 
 // convertRollout adds the causes to a rollout of a host up to 0.8.0, which stored only sentences. Such
-// a host preserves an existing cause when it replaces the reason, which the checksum shows.
+// a host preserves an existing cause when it replaces the reason, which the checksum shows. A cause
+// without a checksum is current.
 func convertRollout(r *statev1.Rollout) {
 	if r.GetId() == "" {
 		return
@@ -21,7 +22,7 @@ func convertRollout(r *statev1.Rollout) {
 	convertChecks(r.BuiltinChecks...)
 	convertChecks(r.AfterPromotionResults...)
 	checksum := crc32.ChecksumIEEE([]byte(r.Reason))
-	if r.Cause != nil && r.Cause.ReasonCrc32 == checksum {
+	if r.Cause != nil && (r.Cause.ReasonCrc32 == 0 || r.Cause.ReasonCrc32 == checksum) {
 		return
 	}
 	cause, check := rolloutCause(r.Reason, slices.Concat(r.Analysis, r.BuiltinChecks))
