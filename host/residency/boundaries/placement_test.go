@@ -38,15 +38,15 @@ func TestPlacementOfCallers(t *testing.T) {
 		const inside, anywhere, unplaced = "central west", "central east south west", ""
 		for _, tc := range []struct{ region, address, want string }{
 			{"us-east", "192.0.2.1", anywhere},
-			{"us-east", "10.5.0.9", anywhere}, // neither is in a boundary
+			{"us-east", "10.5.0.9", anywhere},  // neither is in a boundary
 			{"us-east", "10.19.0.9", anywhere}, // a network that it shares with the EU
-			{"eu-west", "10.3.0.9", inside},   // behind a load balancer
+			{"eu-west", "10.3.0.9", inside},    // behind a load balancer
 			{"eu-central", "10.7.0.9", inside},
 			{"us-east", "10.1.0.9", inside},
 			{"", "10.1.0.9", inside},
 			{"", "::ffff:10.1.0.9", inside},
 			{"eu-wst", "10.1.0.9", inside},
-			{"", "10.8.0.9", inside}, // in two regions of one boundary
+			{"", "10.8.0.9", inside},  // in two regions of one boundary
 			{"", "10.19.0.9", inside}, // and in one outside
 			{"", "10.3.0.9", anywhere},
 			{"", "10.6.0.9", anywhere}, // in two regions without a boundary
