@@ -110,12 +110,7 @@ func (s *Sandbox) Section(page, heading string) string {
 	if heading == "" {
 		return text
 	}
-	_, text, found := strings.Cut(text, "\n## "+heading+"\n")
-	if !found {
-		s.Fatalf("%s has no section %q", page, heading)
-	}
-	text, _, _ = strings.Cut(text, "\n## ")
-	return text
+	return TextUnder(s, text, heading)
 }
 
 // CodeBlock returns the first block of a page that is in the given language.
