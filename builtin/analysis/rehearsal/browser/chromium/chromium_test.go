@@ -65,6 +65,19 @@ func TestRunawayPagesEnd(t *testing.T) {
 	}
 }
 
+// Without a limit, these messages would occupy the browser for minutes.
+func TestPageThatFloodsTheConsole(t *testing.T) {
+	page := open(t, browsertest.Start(t), `
+		for (let n = 0; n < 2e6; n++) console.log(n);
+		for (let n = 0; n < 2000; n++) console.error("failed", n)`)
+	if page.Text != "Hello" || page.Crash != "" {
+		t.Fatalf("got %+v", page)
+	}
+	if page.LoggedErrors != 1000 || page.ConsoleErrors[0] != "failed 0" {
+		t.Errorf("got %d errors, want the first 1000: %q", page.LoggedErrors, page.ConsoleErrors)
+	}
+}
+
 func TestPagesHaveNoNetwork(t *testing.T) {
 	b := browsertest.Start(t)
 	tcp, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})

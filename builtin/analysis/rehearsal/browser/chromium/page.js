@@ -5,6 +5,8 @@
   const maxItems = 500;
   const maxURL = 2048;
   const maxAlerts = 50;
+  const maxErrors = 1000;
+  const maxMessage = 2048;
   const controls = "a[href], button, input, select, textarea";
   const noFollow = 'meta[name="robots" i]:is([content*="nofollow" i], [content="none" i])';
   // A page may replace these.
@@ -15,6 +17,25 @@
   if (window.ServiceWorkerContainer) {
     ServiceWorkerContainer.prototype.register = () => new NativePromise(() => {});
   }
+
+  // A loop logs faster than the browser's main process can read. That process queues the messages
+  // without a limit, and answers no command for any tab until it has read them. Only errors are used.
+  const unusedOutput = [
+    "assert clear count countReset debug dir dirxml group groupCollapsed groupEnd",
+    "info log table time timeEnd timeLog trace warn",
+  ];
+  for (const name of unusedOutput.join(" ").split(" ")) {
+    console[name] = () => {};
+  }
+  const logError = console.error;
+  const shorten = (value) => (typeof value === "string" ? value.slice(0, maxMessage) : value);
+  let errors = 0;
+  console.error = (...values) => {
+    errors++;
+    if (errors <= maxErrors) {
+      logError(...values.map(shorten));
+    }
+  };
 
   // Only the login may submit a form, and no script may click a link.
   let mayNavigate = false;
