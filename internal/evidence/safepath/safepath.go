@@ -83,6 +83,10 @@ func namesAction(segment string) bool {
 
 // words splits a text at everything but letters, and within camel case. They are in lower case.
 func words(text string) []string {
+	// A crawl tests each segment of each link, and most are one such word.
+	if text != "" && !strings.ContainsFunc(text, func(c rune) bool { return c < 'a' || c > 'z' }) {
+		return []string{text}
+	}
 	var spaced strings.Builder
 	var previous rune
 	for _, c := range text {

@@ -109,7 +109,7 @@ func TestRefresh(t *testing.T) {
 
 func TestShortcutAgreesWithTheURLParser(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 1))
-	parts := []string{"/", "/", "..", "../", "./", ".", "a", "b.html", "?", "x=1", "%2e", " ", `\`, ":", "https://", "http://", "example.com", "a.org", "é", "0x7f"}
+	parts := []string{"/", "/", "..", "../", "./", ".", "a", "b.html", "?", "x=1", "%2e", " ", `\`, ":", "https://", "http://", "example.com", "a.org", "é", "0x7f", "https://example.com"}
 	taken := 0
 	for range 20_000 {
 		reference := ""
@@ -128,6 +128,19 @@ func TestShortcutAgreesWithTheURLParser(t *testing.T) {
 	}
 	if taken < 2000 {
 		t.Errorf("the shortcut applied only %d times", taken)
+	}
+}
+
+// The URL parser allocates for each character, which would be most of the cost of a crawl.
+func TestPlainURLOfTheOwnSiteSkipsTheURLParser(t *testing.T) {
+	for _, host := range []string{"example.com", "127.0.0.1:8080"} {
+		page := &url.URL{Scheme: "http", Host: host, Path: "/"}
+		link := page.String() + strings.Repeat("page/", 40)
+		var got *url.URL
+		allocations := testing.AllocsPerRun(10, func() { got = Resolve(page, link) })
+		if got.String() != link || allocations > 10 {
+			t.Errorf("got %s with %.0f allocations", got, allocations)
+		}
 	}
 }
 

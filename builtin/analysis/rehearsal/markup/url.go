@@ -168,6 +168,10 @@ var plainOrigin = regexp.MustCompile(`^https?://([a-z0-9]+(-[a-z0-9]+)*\.)+[a-z]
 // join is a shortcut for the plain references that make up most of a page, for which parse would
 // take longer than reading the page. It returns "" for any other.
 func (r *resolver) join(reference string) string {
+	// A crawl resolves every link of every page in this form.
+	if local, isOwn := strings.CutPrefix(reference, r.origin); isOwn && strings.HasPrefix(local, "/") && isPlain(local) {
+		return local
+	}
 	if strings.HasPrefix(reference, "http") && strings.Contains(reference, "://") {
 		origin := plainOrigin.FindString(reference)
 		isOwn := origin != "" && strings.HasPrefix(r.origin, origin[:len(origin)-1])
