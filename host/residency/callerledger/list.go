@@ -38,8 +38,14 @@ func ListMissing(tx store.ReadTx, req *donav1.ListMissingCallersRequest) (*donav
 		if err != nil {
 			return nil, err
 		}
-		if req.Looser && !ledger.looser(c, gap) {
-			continue
+		if req.Looser {
+			unconfirmed, err := ledger.unconfirmed(c, gap)
+			if err != nil {
+				return nil, err
+			}
+			if !unconfirmed {
+				continue
+			}
 		}
 		reply.Total++
 		switch {

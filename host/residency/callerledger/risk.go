@@ -147,6 +147,23 @@ func (a *assessor) looser(c *caller, open residency.Gap) bool {
 	return open.Risk == residency.MayCross && mayBeRestricted
 }
 
+// unconfirmed is looser, except for a caller that is in contact and has just confirmed the end of an
+// exception. Its gap can still begin before that end, until it next reports.
+func (a *assessor) unconfirmed(c *caller, open residency.Gap) (bool, error) {
+	looser := a.looser(c, open)
+	if !looser || a.missing(c) || c.Merged != nil {
+		return looser, nil
+	}
+	for _, unseen := range c.unseen(open.Span) {
+		unseen.RulesOnly = true
+		risk, _, err := a.timeline.Assess(unseen)
+		if err != nil || risk == residency.MayCross {
+			return true, err
+		}
+	}
+	return false, nil
+}
+
 // unseen describes the snapshots that a caller had at the beginning of a span, or has watched since.
 func (c *caller) unseen(span residency.Span) (all []regions.Unseen) {
 	base := regions.Unseen{Origin: regions.Origin(c.origin()), Span: span}

@@ -30,6 +30,9 @@ type Unseen struct {
 	// ContactMS is the last time at which it can have received a snapshot. 0 = the end of the span.
 	ContactMS int64
 	Span      residency.Span
+	// RulesOnly asks about the rules that the caller has confirmed, and not about its calls just before
+	// that. The clocks are too coarse to order a prompt confirmation and the change that it confirms.
+	RulesOnly bool
 }
 
 // Assess returns the worst that a caller's unseen calls can have done, by the rules of their time.
@@ -167,10 +170,14 @@ func (s serviceRules) risk(u Unseen, exempt bool) residency.Risk {
 
 // mayHold reports whether the caller can have had an exception that it has not reported.
 func (u Unseen) mayHold(g grant) bool {
+	confirmedMS := u.Span.FromMS
+	if u.RulesOnly {
+		confirmedMS += deliveryMS
+	}
 	switch {
 	case g.FromMS > u.ContactMS:
 		return false
-	case g.ToMS > u.Span.FromMS:
+	case g.ToMS > confirmedMS:
 		return true
 	case u.OldestVersion >= g.endedVersion:
 		return false

@@ -3,9 +3,12 @@
 package boundaries
 
 import (
+	"fmt"
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/dodona-project/dodona/internal/testing/systest"
 )
 
 // sendAbroad sends 200 orders, of which some must leave the EU.
@@ -16,13 +19,19 @@ func (s *shop) sendAbroad(e *edge) {
 	}
 }
 
-// expectNamed checks which callers a command has listed as lacking its rule.
+// expectNamed checks that a command has listed the callers that cannot receive its rule, and that
+// only they stay listed. The command waits only 3 s, so it may also list a slow one that is connected.
 func (s *shop) expectNamed(output, connected string, cutOff ...string) {
 	s.Helper()
 	s.expectText(output, cutOff...)
-	if strings.Contains(output, connected) {
-		s.Errorf("%s has received the rule, but is listed:\n%s", connected, output)
-	}
+	systest.Eventually(s, func() error {
+		listed := s.Sh("dona caller list --looser")
+		s.expectText(listed, cutOff...)
+		if strings.Contains(listed, connected) {
+			return fmt.Errorf("%s is connected, but has not confirmed the rule:\n%s", connected, listed)
+		}
+		return nil
+	})
 }
 
 // Of the two proxies that miss the boundary, kiosk returns and booth never does.
