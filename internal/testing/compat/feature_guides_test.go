@@ -4,6 +4,7 @@ package compat
 
 import (
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -57,15 +58,20 @@ func TestReleasedPoolGuides(t *testing.T) {
 	}
 }
 
+func checkoutPath(t *testing.T) string {
+	t.Helper()
+	path, err := filepath.Abs(current.source)
+	must(t, err)
+	return path
+}
+
 func TestReleasedSDKGuide(t *testing.T) {
 	s := newReader(t, "go")
-	checkout, err := filepath.Abs(current.source)
-	must(t, err)
 	guide := expecting(t, released.page(t, "docs/services/go.md"),
 		effect{"build/web   #", prints("web charged user-42", "build/web") +
 			prints("status 403", curlStatus+"http://127.0.0.1:8081/charge")},
 	)
-	followReleased(s, s.WithSDK(guide, checkout))
+	followReleased(s, s.WithSDK(guide, checkoutPath(t)))
 }
 
 func TestReleasedMTLSGuide(t *testing.T) {
@@ -81,12 +87,17 @@ func TestReleasedMTLSGuide(t *testing.T) {
 	))
 }
 
+var newPlugin = regexp.MustCompile(`(?m)^dona plugin new \w+ (\S+)$`)
+
 // The tutorial has a plugin of each kind in Go, and a script.
 func TestReleasedPluginTutorial(t *testing.T) {
 	s := newReader(t, "go", "make")
-	s.Export("MAKEFLAGS=GOFLAGS= CGO_ENABLED=") // reuses the build cache
+	// These reuse the build cache. Otherwise each plugin compiles its own copy of the SDK, which takes a minute of CPU in all.
+	s.Export("MAKEFLAGS=GOFLAGS= CGO_ENABLED=", "CHECKOUT="+checkoutPath(t))
+	page := newPlugin.ReplaceAllString(released.page(t, "PLUGINS.md"),
+		"$0\n"+`go -C $1 mod edit -replace "github.com/dodona-project/dodona=$$CHECKOUT"`)
 	const names = `curl -s 'http://127.0.0.1:8080/name?[1-40]' | sort | uniq -c`
-	followReleased(s, expecting(t, released.page(t, "PLUGINS.md"),
+	followReleased(s, expecting(t, page,
 		effect{"dona rollout watch web --variant v2", prints(`"value":1900`, "dona rollout status web --json") +
 			prints(`{"price": 19}`, "curl -s http://127.0.0.1:8080/price.json")},
 		effect{`"30 large"`, prints("30 large", names)},
