@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -32,8 +33,17 @@ func (p *process) runtimeMetric(name string) (value float64) {
 	return value
 }
 
-// The budgets are those of the whole process for a page in a rollout. Most of the allocations for
-// HTTP/2 are in net/http. Each budget leaves about three for samples and reports.
+// dependsOnTime matches the stacks of reports, samples, snapshots and polling. Those allocate by the
+// second, so their share of a request grows on a slow machine.
+var dependsOnTime = regexp.MustCompile(strings.Join([]string{
+	`\(\*Reporter\)\.(send|fold|Sampled)\+`, `google\.golang\.org/grpc`,
+	`\(\*attempt\)\.sample\+`, `report\.Sample\.`,
+	`\(\*Service\)\.(watch|apply)\+`,
+	`\(\*Set\)\.sweep\+`, `\(\*Certificate\)\.Watch\+`, `\(\*Server\)\.reportCertificates\+`,
+}, "|"))
+
+// The budgets are those of the whole process for a page in a rollout, apart from dependsOnTime. Most
+// of the allocations for HTTP/2 are in net/http, and vary with how many frames share a write.
 func TestAllocationsPerRequest(t *testing.T) {
 	long(t)
 	c := startBudgetRollout(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -45,12 +55,14 @@ func TestAllocationsPerRequest(t *testing.T) {
 		protocol, flags string
 		budget          float64
 	}{
-		{"HTTP/1.1", "", 9},
-		{"HTTP/1.1", "--sticky", 10},
-		{"HTTP/2.0", "--sticky", 63},
+		{"HTTP/1.1", "", 7.5},
+		{"HTTP/1.1", "--sticky", 7.5},
+		{"HTTP/2.0", "--sticky", 60},
 	} {
+		socket := t.TempDir() + "/s"
+		c.env = append(c.env, profileSocket+"="+socket)
 		p := c.proxy(strings.Fields("--access-log= --service web --no-via --tls-cert " + cert + " --tls-key " + key + " " + row.flags)...)
-		const clients, requests, rounds = 8, 4000, 10
+		const clients, requests = 8, 1000
 		transport := &http.Transport{
 			TLSClientConfig:     trusting.Transport.(*http.Transport).TLSClientConfig.Clone(),
 			ForceAttemptHTTP2:   row.protocol == "HTTP/2.0",
@@ -64,28 +76,35 @@ func TestAllocationsPerRequest(t *testing.T) {
 		equal(t, "the first response", first.Proto+" "+summary(first, nil), row.protocol+" 200 page")
 		cookie, _, _ := strings.Cut(first.Header.Get("Set-Cookie"), ";")
 		page.Header.Set("Cookie", "session=1; "+cookie)
-		browse := func() {
+		visit := func() {
 			for range requests / clients {
 				equal(t, "response", summary(transport.RoundTrip(page)), "200 page") //nolint:bodyclose // summary closes it
 			}
 		}
-		// Reports and samples allocate by the second, so a slow round overstates the cost.
-		perRequest := row.budget + 1
-		for round := 0; round < rounds && perRequest > row.budget; round++ {
-			beforeScrape := p.runtimeMetric("mallocs_total")
-			before := p.runtimeMetric("mallocs_total")
+		browse := func() {
 			var visitors sync.WaitGroup
 			for range clients {
-				visitors.Go(browse)
+				visitors.Go(visit)
 			}
 			visitors.Wait()
-			perScrape := before - beforeScrape
-			perRequest = (p.runtimeMetric("mallocs_total") - before - perScrape) / requests
 		}
+		browse() // opens the connections and fills the pools
+		byStack := allocationsDuring(t, socket, browse)
 		transport.CloseIdleConnections()
+		var perRequest float64
+		var frequent strings.Builder
+		for stack, count := range byStack {
+			if dependsOnTime.MatchString(stack) {
+				continue
+			}
+			perRequest += float64(count) / requests
+			if count > requests/10 {
+				fmt.Fprintf(&frequent, "%d times:\n%s\n", count, stack)
+			}
+		}
 		t.Logf("%s %s: %.1f allocations per request", row.protocol, row.flags, perRequest)
-		if perRequest > row.budget {
-			t.Errorf("%s %s exceeds its budget of %.0f", row.protocol, row.flags, row.budget)
+		if perRequest < 1 || perRequest > row.budget {
+			t.Errorf("%s %s must allocate between 1 and %.1f times per request:\n%s", row.protocol, row.flags, row.budget, &frequent)
 		}
 	}
 }
