@@ -24,6 +24,12 @@ func TestUpgradedServer(t *testing.T) {
 
 const oldSetup = "dona setup web --listen 127.0.0.1:8080 --health / --start v1 -- python3 -m http.server -b 127.0.0.1 {port}"
 
+// upgradeHost installs the package and restarts the host, which would reject the changes of a newer CLI.
+func upgradeHost(t *testing.T, m *machine) {
+	m.sh(t, "dpkg --install dodona_*.deb; systemctl restart dona-host")
+	m.await(t, "web", "dona", "services")
+}
+
 func newReleasedMachine(t *testing.T) *machine {
 	m := newOfflineMachine(t)
 	releases := strings.Fields(readFile(t, root+"/internal/testing/compat/testdata/releases.txt"))
@@ -54,11 +60,12 @@ func testUpgradeGuide(t *testing.T) {
 	}
 }
 
-// testShipAfterUpgrade neither repeats the setup nor restarts the release's host.
+// testShipAfterUpgrade does not repeat the setup.
 func testShipAfterUpgrade(t *testing.T) {
 	m := newReleasedMachine(t)
 	awaitPage := func(want string) { m.await(t, want, "curl", "-fsS", "http://127.0.0.1:8080/app.js") }
-	m.sh(t, "dpkg --install dodona_*.deb; mkdir build; echo shipped >build/app.js; dona ship web build --skip-checks test")
+	upgradeHost(t, m)
+	m.sh(t, "mkdir build; echo shipped >build/app.js; dona ship web build --skip-checks test")
 	awaitPage("shipped")
 
 	m.sh(t, "echo KEY=1 | dona ship web --env-file - --skip-checks test --no-fallback")
@@ -77,7 +84,7 @@ func testShippedVersions(t *testing.T) {
 		m.sh(t, "echo KEY="+version+" | dona ship web "+version+" --env-file - --no-fallback"+urgently)
 		names[version] = m.stable(t)
 	}
-	m.sh(t, "dpkg --install dodona_*.deb")
+	upgradeHost(t, m)
 	m.exits(t, 0, "dona rollout list web", names["older"], names["newer"])
 	omits(t, m.exits(t, 0, "dona ship web newer", "nothing changed: "+names["newer"]), "warning")
 	m.sh(t, "dona setup web; systemctl restart dona-host web@"+names["newer"])
@@ -94,20 +101,23 @@ func testShippedVersions(t *testing.T) {
 func testUpgrade(t *testing.T) {
 	const (
 		request  = "curl -fsS -D- -H 'Accept-Encoding: gzip' -o /dev/null -w '%{size_download} bytes' http://127.0.0.1:8080/app.js"
-		settings = "cat /etc/dona/{web,dona-proxy}.env /var/lib/dona/dona.yaml; systemctl show -p InvocationID dona-host web@v1; dona export web"
+		settings = "cat /etc/dona/{web,dona-proxy}.env /var/lib/dona/dona.yaml; systemctl show -p InvocationID web@v1; dona export web"
+		hostRun  = "systemctl show -p InvocationID dona-host"
 		response = "Content-Encoding: gzip"
 	)
 	m := newReleasedMachine(t)
 	m.await(t, response, "sh", "-c", request)
 	before := m.sh(t, settings)
 
-	m.sh(t, "dpkg --install dodona_*.deb")
+	upgradeHost(t, m)
+	before += m.sh(t, hostRun)
 	for _, command := range []string{"dona setup web", oldSetup} {
 		if out := m.sh(t, command); strings.Contains(out, "add --compress to") || strings.Contains(out, "warning") {
 			t.Errorf("want no advice and no warning:\n%s", out)
 		}
 	}
-	if after := m.sh(t, settings); after != before {
+	after := m.sh(t, settings) + m.sh(t, hostRun)
+	if after != before {
 		t.Errorf("before:\n%s\nafter:\n%s", before, after)
 	}
 	m.reboot(t)

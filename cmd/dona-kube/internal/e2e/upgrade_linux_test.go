@@ -45,6 +45,7 @@ func TestKubeletUpgrade(t *testing.T) {
 
 	c.useRelease(*previousDist)
 	c.run("helm rollback dodona -n dodona")
+	c.expectHost(previous, "after-upgrade before-upgrade")
 	c.restore(previous, c.restoreCommands())
 	c.expectHost(previous, "before-upgrade")
 	c.asAdmin("dona store check; dona store release")
