@@ -3,7 +3,7 @@ module github.com/dodona-project/dodona
 go 1.27.0
 
 require (
-	connectrpc.com/connect v1.21.1
+	connectrpc.com/connect/v2 v2.2.1
 	github.com/anishathalye/porcupine v1.3.1
 	github.com/aws/smithy-go/aws-http-auth v1.2.3
 	github.com/charmbracelet/x/ansi v0.12.4
@@ -75,6 +75,7 @@ require (
 	github.com/clipperhouse/uax29/v2 v2.7.1 // indirect
 	github.com/clipperhouse/uax29/v3 v3.0.0 // indirect
 	github.com/cncf/xds/go v0.0.0-20260202195803-dba9d589def2 // indirect
+	github.com/coder/websocket v1.8.15 // indirect
 	github.com/cucumber/gherkin/go/v42 v42.0.1 // indirect
 	github.com/cucumber/messages/go/v34 v34.2.1 // indirect
 	github.com/envoyproxy/protoc-gen-validate v1.3.4 // indirect

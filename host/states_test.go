@@ -19,7 +19,8 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
@@ -200,9 +201,9 @@ func (s *stateRig) callMethod(path string, m protoreflect.MethodDescriptor, wait
 		"gRPC":          overGRPC(s.conn),
 		"gRPC, empty":   overGRPC(s.conn),
 		"HTTP Connect":  s.overHTTP(),
-		"HTTP JSON":     s.overHTTP(connect.WithProtoJSON()),
-		"HTTP gRPC":     s.overHTTP(connect.WithGRPC()),
-		"HTTP gRPC-Web": s.overHTTP(connect.WithGRPCWeb()),
+		"HTTP JSON":     s.overHTTP(connecthttp.WithProtoJSON()),
+		"HTTP gRPC":     s.overHTTP(connecthttp.WithGRPC()),
+		"HTTP gRPC-Web": s.overHTTP(connecthttp.WithGRPCWeb()),
 	}
 	if s.bootstrap != "" && strings.HasPrefix(path, "/dona.v1.Identity/") {
 		conn, err := grpc.NewClient(s.bootstrap, grpc.WithTransportCredentials(credentials.NewTLS(s.tls)))
@@ -282,21 +283,19 @@ func (s *stateRig) url(path string) string {
 	return "http://" + s.http + path
 }
 
-func (s *stateRig) overHTTP(options ...connect.ClientOption) sender {
+func (s *stateRig) overHTTP(options ...connecthttp.Option) sender {
 	return func(ctx context.Context, path string, m protoreflect.MethodDescriptor, request *dynamicpb.Message) *status.Status {
-		client := connect.NewClient[dynamicpb.Message, emptypb.Empty](s.web, s.url(path), options...)
+		client := connect.NewClient(connecthttp.NewTransport(s.web, s.url(""), options...))
 		if !m.IsStreamingServer() {
-			_, err := client.CallUnary(ctx, connect.NewRequest(request))
-			return connectStatus(err)
+			return connectStatus(client.CallUnary(ctx, connect.Spec{Procedure: path}, request, &emptypb.Empty{}))
 		}
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		stream, err := client.CallServerStream(ctx, connect.NewRequest(request))
+		stream, err := client.CallServerStream(ctx, connect.Spec{Procedure: path, StreamType: connect.StreamTypeServer}, request)
 		if err != nil {
 			return connectStatus(err)
 		}
-		stream.Receive()
-		result := connectStatus(stream.Err())
+		result := connectStatus(stream.Receive(&emptypb.Empty{}))
 		cancel()
 		_ = stream.Close()
 		return result
@@ -304,7 +303,7 @@ func (s *stateRig) overHTTP(options ...connect.ClientOption) sender {
 }
 
 func connectStatus(err error) *status.Status {
-	if err == nil {
+	if err == nil || err == io.EOF { //nolint:errorlint // only the end of a stream is not wrapped
 		return nil
 	}
 	return status.New(codes.Code(connect.CodeOf(err)), err.Error())

@@ -1,15 +1,19 @@
 package api_test
 
 import (
+	"errors"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/internal/testwait"
@@ -62,19 +66,39 @@ func TestInvalidJSONChangesNothing(t *testing.T) {
 func TestWatchWithConnectClients(t *testing.T) {
 	s := newSite(t)
 	u := s.login("/admin/ann")
-	for name, option := range map[string]connect.ClientOption{"json": connect.WithProtoJSON(), "proto": connect.WithClientOptions(), "grpc-web": connect.WithGRPCWeb()} {
-		client := connect.NewClient[donav1.WatchConfigRequest, donav1.ConfigSnapshot](u.http, "https://"+s.https+controlPlane+"WatchConfig", option)
-		watch, err := client.CallServerStream(ctx(t), connect.NewRequest(&donav1.WatchConfigRequest{Service: name}))
+	spec := connect.Spec{Procedure: controlPlane + "WatchConfig", StreamType: connect.StreamTypeServer}
+	for name, options := range map[string][]connecthttp.Option{"json": {connecthttp.WithProtoJSON()}, "proto": nil, "grpc-web": {connecthttp.WithGRPCWeb()}} {
+		client := connect.NewClient(connecthttp.NewTransport(u.http, "https://"+s.https, options...))
+		watch, err := client.CallServerStream(ctx(t), spec, &donav1.WatchConfigRequest{Service: name})
 		fatal(t, err)
 		for flags := range 2 {
-			if !watch.Receive() || watch.Msg().Service != name || len(watch.Msg().Flags) != flags {
-				t.Fatalf("%s: %v, %v", name, watch.Msg(), watch.Err())
+			var snapshot donav1.ConfigSnapshot
+			fatal(t, watch.Receive(&snapshot))
+			if snapshot.Service != name || len(snapshot.Flags) != flags {
+				t.Fatalf("%s: %v", name, &snapshot)
 			}
 			s.createServices(name)
 		}
 		fatal(t, watch.Close())
 	}
 	testwait.Until(t, "the watches end with their clients", func() bool { return s.ended(controlPlane+"WatchConfig") == 3 })
+}
+
+func TestRateLimitOverHTTPReportsItsDelay(t *testing.T) {
+	s := newSite(t)
+	client := connect.NewClient(connecthttp.NewTransport(s.login("/admin/ann").http, "https://"+s.https))
+	spec := connect.Spec{Procedure: donav1.HostAdmin_CheckStore_FullMethodName}
+	call, info := connect.NewClientContext(ctx(t))
+	var limited *connect.Error
+	testwait.Until(t, "the rate limit applies", func() bool {
+		return errors.As(client.CallUnary(call, spec, &donav1.CheckStoreRequest{}, &emptypb.Empty{}), &limited)
+	})
+	if delay := info.ResponseHeader().Get("Retry-After"); limited.Code() != connect.CodeResourceExhausted || delay != "1" {
+		t.Errorf("got %v with Retry-After %q", limited, delay)
+	}
+	if !slices.ContainsFunc(limited.Details(), func(d *connect.ErrorDetail) bool { return d.Type == "google.rpc.RetryInfo" }) {
+		t.Errorf("the details are %v", limited.Details())
+	}
 }
 
 func TestLimitsAreSharedBetweenTransports(t *testing.T) {

@@ -2,7 +2,9 @@ package httpapi
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
+	"io"
 	"strings"
 
 	"google.golang.org/protobuf/encoding/protojson"
@@ -67,12 +69,22 @@ type codec string
 
 func (c codec) Name() string { return string(c) }
 
-func (c codec) Unmarshal(data []byte, v any) error {
-	*v.(*rawRequest) = rawRequest{data: bytes.Clone(data), json: c != "proto"}
-	return nil
+func (c codec) UnmarshalRead(_ context.Context, src io.Reader, v any) error {
+	data, err := io.ReadAll(src)
+	*v.(*rawRequest) = rawRequest{data: data, json: c != "proto"}
+	return err
 }
 
-func (c codec) Marshal(v any) ([]byte, error) {
+func (c codec) MarshalWrite(_ context.Context, dst io.Writer, v any) error {
+	data, err := c.marshal(v)
+	if err != nil {
+		return err
+	}
+	_, err = dst.Write(data)
+	return err
+}
+
+func (c codec) marshal(v any) ([]byte, error) {
 	if c != "proto" {
 		return json.Marshal(v)
 	}
@@ -80,7 +92,7 @@ func (c codec) Marshal(v any) ([]byte, error) {
 		v = reply.message
 	}
 	if frame, ok := v.(snapshot.Encoded); ok {
-		return bytes.Clone(frame.EncodedMessage()), nil // Connect reuses the result as a buffer
+		return frame.EncodedMessage(), nil
 	}
 	return proto.Marshal(v.(proto.Message))
 }

@@ -7,7 +7,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"io"
 	"mime"
 	"net/http"
@@ -16,7 +15,9 @@ import (
 	"strings"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
+	"connectrpc.com/connect/v2/connectproto"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -42,13 +43,14 @@ const (
 type Handler struct {
 	guard   *admission.Guard
 	traces  stats.Handler
-	errors  *connect.ErrorWriter
+	errors  *connecthttp.ErrorWriter
+	connect *http.ServeMux // gets the requests that ServeHTTP has authenticated and read
 	methods map[string]*methodHandler
 }
 
 // New returns a handler without services. traces may be nil.
 func New(guard *admission.Guard, traces stats.Handler) *Handler {
-	return &Handler{guard: guard, traces: traces, errors: connect.NewErrorWriter(), methods: map[string]*methodHandler{}}
+	return &Handler{guard: guard, traces: traces, errors: connecthttp.NewErrorWriter(), connect: http.NewServeMux(), methods: map[string]*methodHandler{}}
 }
 
 type methodHandler struct {
@@ -57,7 +59,6 @@ type methodHandler struct {
 	service any
 	unary   grpc.MethodHandler
 	stream  grpc.StreamHandler // set instead of unary
-	connect *connect.Handler
 }
 
 // callState carries a request's state through the Connect handler.
@@ -72,20 +73,17 @@ type callStateKey struct{}
 
 // RegisterService adds the methods of a service that an admin may call.
 func (h *Handler) RegisterService(desc *grpc.ServiceDesc, service any) {
+	server := connect.NewServer()
 	add := func(name string, unary grpc.MethodHandler, stream grpc.StreamHandler) {
 		m := &methodHandler{Handler: h, name: "/" + desc.ServiceName + "/" + name, service: service, unary: unary, stream: stream}
 		if !h.guard.Rule(m.name, &authz.Caller{Roles: adminRole}).Allowed {
 			return
 		}
-		options := connect.WithHandlerOptions(
-			connect.WithCodec(codec("proto")), connect.WithCodec(codec("json")), connect.WithCodec(codec("json; charset=utf-8")),
-			connect.WithCompression("gzip", nil, nil), // disabled, so that the body size limits the message size
-		)
+		spec := connect.Spec{Procedure: m.name, StreamType: connect.StreamTypeUnary}
 		if stream != nil {
-			m.connect = connect.NewServerStreamHandlerSimple(m.name, m.serveConnectStream, options)
-		} else {
-			m.connect = connect.NewUnaryHandlerSimple(m.name, m.serveUnary, options)
+			spec.StreamType = connect.StreamTypeServer
 		}
+		server.Register(connect.Method{Spec: spec, Handler: m.serveConnect})
 		h.methods[m.name] = m
 	}
 	for _, m := range desc.Methods {
@@ -96,6 +94,11 @@ func (h *Handler) RegisterService(desc *grpc.ServiceDesc, service any) {
 			add(s.StreamName, nil, s.Handler)
 		}
 	}
+	connecthttp.Mount(h.connect, server,
+		connecthttp.WithCodecs(codec("proto"), codec("json"), codec("json; charset=utf-8")),
+		connecthttp.WithCompressors(),   // none, so that the body size limits the message size
+		connecthttp.WithReadMaxBytes(0), // readBody has applied the method's own limit
+	)
 }
 
 // ServeHTTP authenticates a request before it reads the body.
@@ -130,7 +133,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
-	m.connect.ServeHTTP(w, r)
+	h.connect.ServeHTTP(w, r)
 }
 
 func mediaType(r *http.Request) string {
@@ -171,7 +174,20 @@ func readBody(w http.ResponseWriter, r *http.Request, maximum int) (body []byte,
 	return body, 0, nil
 }
 
-func (m *methodHandler) serveUnary(ctx context.Context, req *rawRequest) (*response, error) {
+func (m *methodHandler) serveConnect(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req rawRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	serve := m.serveUnary
+	if m.stream != nil {
+		serve = m.serveStream
+	}
+	err := serve(ctx, &req, func(reply *response) error { return stream.Send(reply) })
+	return connectError(err, ctx.Value(callStateKey{}).(*callState).replyHeader)
+}
+
+func (m *methodHandler) serveUnary(ctx context.Context, req *rawRequest, send func(*response) error) error {
 	var reply response
 	ctx, unreplicated := replication.Track(ctx)
 	err := m.serve(ctx, req, func(ctx context.Context, decode func(any) error) (err error) {
@@ -179,12 +195,12 @@ func (m *methodHandler) serveUnary(ctx context.Context, req *rawRequest) (*respo
 		return err
 	})
 	if err != nil {
-		return nil, connectError(err)
+		return err
 	}
 	if unreplicated.Load() {
 		ctx.Value(callStateKey{}).(*callState).replyHeader.Set(protocol.WarningKey, replication.Warning)
 	}
-	return &reply, nil
+	return send(&reply)
 }
 
 // serve traces a call and passes it through the guard.
@@ -219,7 +235,7 @@ func (h *Handler) fail(w http.ResponseWriter, r *http.Request, code int, err err
 		}
 	}
 	if code == 0 || enveloped(r) {
-		_ = h.errors.Write(w, r, connectError(err))
+		_ = h.errors.Write(w, r, connectError(err, w.Header()))
 		return
 	}
 	w.Header().Set("Content-Type", jsonType)
@@ -233,18 +249,19 @@ func jsonError(err error) map[string]string {
 	return map[string]string{"code": connect.Code(s.Code()).String(), "message": s.Message()}
 }
 
-func connectError(err error) error {
+// connectError converts a status, and adds its retry delay to the response's header.
+func connectError(err error, header http.Header) error {
 	if err == nil {
 		return nil
 	}
 	s := status.Convert(err)
-	out := connect.NewError(connect.Code(s.Code()), errors.New(s.Message()))
+	out := connect.NewError(connect.Code(s.Code()), s.Message())
 	for _, detail := range s.Proto().GetDetails() {
-		if d, err := connect.NewErrorDetail(detail); err == nil {
-			out.AddDetail(d)
+		if d, err := connectproto.NewErrorDetail(detail); err == nil {
+			out = out.WithDetail(d)
 		}
 		if retry := new(errdetails.RetryInfo); detail.UnmarshalTo(retry) == nil {
-			out.Meta().Set("Retry-After", strconv.FormatInt(max(retry.RetryDelay.GetSeconds(), 1), 10))
+			header.Set("Retry-After", strconv.FormatInt(max(retry.RetryDelay.GetSeconds(), 1), 10))
 		}
 	}
 	return out

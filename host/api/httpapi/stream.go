@@ -7,15 +7,10 @@ import (
 	"sync"
 	"time"
 
-	"connectrpc.com/connect"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 )
-
-func (m *methodHandler) serveConnectStream(ctx context.Context, req *rawRequest, stream *connect.ServerStream[response]) error {
-	return connectError(m.serveStream(ctx, req, stream.Send))
-}
 
 // serveLines streams newline-delimited JSON, for clients such as curl that cannot
 // write or read Connect's binary envelopes.

@@ -13,7 +13,8 @@ import (
 	"net/http"
 	"strings"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -76,7 +77,7 @@ func (m *method) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_ = out.Encode(map[string]any{"error": map[string]string{"code": code.String(), "message": message}})
 		return
 	}
-	_ = connect.NewErrorWriter().Write(w, r, connect.NewError(code, errors.New(message)))
+	_ = connecthttp.NewErrorWriter().Write(w, r, connect.NewError(code, message))
 }
 
 func (m *method) read(w http.ResponseWriter, r *http.Request) (*dynamicpb.Message, error) {
