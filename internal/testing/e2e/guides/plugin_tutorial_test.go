@@ -3,17 +3,16 @@
 package guides
 
 import (
-	"regexp"
 	"testing"
-)
 
-var replacedFile = regexp.MustCompile("(?s)Replace `([^`]+)`:\n\n```go\n(.*?)```")
+	"github.com/dodona-project/dodona/internal/testing/e2e/shell"
+)
 
 // TestPluginTutorial adds a plugin of each kind, and a script, to the site of PLUGINS.md.
 func TestPluginTutorial(t *testing.T) {
 	s := newSandbox(t, "python3", "curl", "go", "make", "script", "stty")
 	s.Export("MAKEFLAGS=GOFLAGS= CGO_ENABLED=") // reuses the build cache
-	s.RunOnTerminal("PLUGINS.md", replacedFile.ReplaceAllString(s.Page("PLUGINS.md"), "\n```sh\ncat >$1 <<'EOF'\n${2}EOF\n```"))
+	s.RunOnTerminal("PLUGINS.md", shell.WithFiles(s.Page("PLUGINS.md")))
 }
 
 // TestPluginPages runs every shell block of the other pages about plugins.
