@@ -4,6 +4,7 @@ package rehearsals
 
 import (
 	"compress/gzip"
+	"context"
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
@@ -12,11 +13,13 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/dodona-project/dodona/internal/testing/systest"
 )
@@ -185,6 +188,8 @@ func TestCompareWithALocalAPI(t *testing.T) {
 }
 
 func TestCompareEndsWithinItsLimits(t *testing.T) {
+	// The command allows itself at least 2 minutes, 1 s for each of 500 pages, and 90 s for confirmations.
+	const timeLimit = 12 * time.Minute
 	s := newSandbox(t)
 	repeat := func(w io.Writer, format string, n int) {
 		for i := range n {
@@ -219,12 +224,17 @@ func TestCompareEndsWithinItsLimits(t *testing.T) {
 		address := serveVersion(t, handler)
 		// The peak in a child's resource usage would include this process's memory.
 		script := `"$0" compare "$1" "$1" --explore links --accept slow & while grep -s VmHWM /proc/$!/status; do sleep 0.1; done; wait $!`
-		output, code := s.Exec([]string{"PATH=" + os.Getenv("PATH")}, "bash", "-c", script, s.Program("dona"), address)
+		ctx, cancel := context.WithTimeout(t.Context(), timeLimit)
+		cmd := exec.CommandContext(ctx, "bash", "-c", script, s.Program("dona"), address)
+		cmd.Dir, cmd.Env, cmd.WaitDelay = s.Path(), slices.Concat(s.Env, []string{"PATH=" + os.Getenv("PATH")}), systest.Patience
+		out, exitErr := cmd.CombinedOutput()
+		cancel()
+		output := string(out)
 		var peak int
 		_, err := fmt.Sscanf(output[strings.LastIndex(output, "VmHWM"):], "VmHWM: %d", &peak)
 		t.Logf("%s: %d MiB", name, peak>>10)
-		if code != 0 || err != nil || peak > 250_000 {
-			t.Errorf("%s: exit code %d, with a peak of %d KiB (%v):\n%s", name, code, peak, err, output)
+		if exitErr != nil || err != nil || peak > 250_000 {
+			t.Errorf("%s: exit: %v, with a peak of %d KiB (%v):\n%s", name, exitErr, peak, err, output)
 		}
 	}
 }
