@@ -226,7 +226,7 @@ func TestCompareEndsWithinItsLimits(t *testing.T) {
 		script := `"$0" compare "$1" "$1" --explore links --accept slow & while grep -s VmHWM /proc/$!/status; do sleep 0.1; done; wait $!`
 		ctx, cancel := context.WithTimeout(t.Context(), timeLimit)
 		cmd := exec.CommandContext(ctx, "bash", "-c", script, s.Program("dona"), address)
-		cmd.Dir, cmd.Env, cmd.WaitDelay = s.Path(), slices.Concat(s.Env, []string{"PATH=" + os.Getenv("PATH")}), systest.Patience
+		cmd.Dir, cmd.Env, cmd.WaitDelay = s.Path(), slices.Concat(s.System.Env, []string{"PATH=" + os.Getenv("PATH")}), systest.Patience
 		out, exitErr := cmd.CombinedOutput()
 		cancel()
 		output := string(out)
