@@ -127,12 +127,11 @@ func postComment(t *testing.T, proxy string) {
 	must(t, response.Body.Close())
 }
 
-// storePictures has a rehearsal with the browser stop a version. The returned function checks that
-// its evidence still has the screenshots.
-func (d *deployment) storePictures() (check func()) {
+// startPictures starts a rehearsal with the browser, which is slow. The returned function waits for it.
+func (d *deployment) startPictures() (finish func() (check func())) {
 	if _, err := browser.Find(); err != nil {
 		d.t.Log("missing tool: chromium") // fails the run in CI; the other records are still checked
-		return func() {}
+		return func() func() { return func() {} }
 	}
 	d.enroll("--service gallery", "gallery")
 	d.retry("apply -f", d.Write("gallery.yaml", "{service: gallery, rollout: {gate: compare, explore: browser, rehearse_paths: [/, /photos]}}"))
@@ -141,6 +140,12 @@ func (d *deployment) storePictures() (check func()) {
 	d.servePages(released, "gallery", "v2", map[string]int{"/photos": http.StatusNotFound})
 	d.awaitEndpoints("gallery", 2)
 	d.retry("rollout start gallery --stable v1 --canary v2 --gate compare --rehearse")
+	return d.storePictures
+}
+
+// storePictures waits until the rehearsal has stopped a version. The returned function checks that
+// its evidence still has the screenshots.
+func (d *deployment) storePictures() (check func()) {
 	systest.Within(d.t, 3*patience, func() error {
 		if rollout := query(d, &donav1.StatusReply{}, "status gallery").GetRollout(); rollout.GetState() != donav1.RolloutStatus_STATE_ROLLED_BACK {
 			return fmt.Errorf("the rehearsal has not stopped the version: %v", rollout)

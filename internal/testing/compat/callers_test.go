@@ -44,8 +44,8 @@ func newRegional(d *deployment) *regional {
 
 func (r *regional) setRegions() {
 	r.t.Helper()
+	r.dona("region set", outside) // before the first boundary, which would leave its callers unplaced
 	r.dona("region set", inside, "--boundary", "swiss")
-	r.dona("region set", outside)
 	r.dona("policy set pay --strategy least-connections") // so that only the boundary keeps calls in a region
 }
 

@@ -79,9 +79,15 @@ func (d *deployment) start(program string, args ...string) *systest.Process {
 	return d.Launch(filepath.Base(program), program, args...)
 }
 
-func (d *deployment) startHost(v version) {
+func (d *deployment) launchHost(v version) {
 	d.t.Helper()
 	d.host = d.start(v.program("dona-host"), "--config", d.Path("host/dona.yaml"), "--pool-secrets-dir", d.Path())
+}
+
+// startHost returns once the host serves its store.
+func (d *deployment) startHost(v version) {
+	d.t.Helper()
+	d.launchHost(v)
 	systest.Within(d.t, patience, func() error {
 		if exited, how := d.host.Exited(); exited {
 			d.t.Fatalf("the host exited: %s", how)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"strings"
 
 	"github.com/dodona-project/dodona/internal/testing/proxytest"
 	"github.com/dodona-project/dodona/internal/testing/systest"
@@ -82,6 +83,16 @@ func (d *deployment) checkGateway(client *http.Client) {
 	await(false)
 	d.dona("pool upstream enable main")
 	await(true)
+}
+
+// checkPoolEnvironment checks that the pool still serves only the environment of its first gateway.
+func (d *deployment) checkPoolEnvironment() {
+	d.enroll("--path staging/worker/gw-2", "staging")
+	client := controlplanev1.NewWorkerControlPlaneClient(d.connect("staging", d.address))
+	_, err := client.RegisterWorker(d.t.Context(), &controlplanev1.RegisterWorkerRequest{})
+	if err == nil || !strings.Contains(err.Error(), "this pool serves prod") {
+		d.t.Errorf("registering a gateway of another environment: %v", err)
+	}
 }
 
 func get(client *http.Client, target string) ([]byte, error) {

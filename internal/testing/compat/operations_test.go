@@ -20,6 +20,9 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
+// callInterval is the pause between the calls of keepCalling.
+const callInterval = 10 * time.Millisecond
+
 // defaultAddresses spells out the defaults that the guide relies on, so that they get free ports.
 const defaultAddresses = "export DONA_HOST=127.0.0.1:7600 DONA_GRPC_LISTEN=127.0.0.1:7600 DONA_BOOTSTRAP_LISTEN=127.0.0.1:7601 DONA_HTTP_LISTEN=127.0.0.1:7602"
 
@@ -173,7 +176,7 @@ until dona flag set web kept --percent 5 --variant v2; do sleep 0.3; done`)
 func (d *deployment) serve(service, variant, identityDir string) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, variant) }))
 	d.t.Cleanup(server.Close)
-	d.start(current.program("dona"), "register", service, "--identity", d.Path(identityDir), "--variant", variant, "--address", server.Listener.Addr().String())
+	d.start(d.cli.program("dona"), "register", service, "--identity", d.Path(identityDir), "--variant", variant, "--address", server.Listener.Addr().String())
 }
 
 func awaitVariant(t *testing.T, proxy, want string) {
@@ -192,20 +195,38 @@ func awaitVariant(t *testing.T, proxy, want string) {
 
 // sendTraffic sends requests until stop is called, and fails the test if one fails.
 func sendTraffic(t *testing.T, proxy string) (stop func()) {
+	client := &http.Client{Timeout: patience}
+	return keepCalling(t, func() error {
+		body, err := get(client, "http://"+proxy)
+		if err == nil && !strings.HasPrefix(string(body), "v") {
+			return fmt.Errorf("the proxy responded with %q", body)
+		}
+		return err
+	})
+}
+
+// keepCalling repeats a call until stop is called or the test ends, and fails the test if it fails.
+func keepCalling(t *testing.T, call func() error) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var sender sync.WaitGroup
 	sender.Go(func() {
-		client, sent := &http.Client{Timeout: patience}, 0
+		sent := 0
 		for ; ctx.Err() == nil; sent++ {
-			if body, err := get(client, "http://"+proxy); err != nil || !strings.HasPrefix(string(body), "v") {
-				t.Errorf("request %d failed at %s: %q, %v", sent, time.Now().Format(time.StampMilli), body, err)
+			err := call()
+			if err != nil {
+				t.Errorf("call %d failed at %s: %v", sent, time.Now().Format(time.StampMilli), err)
 				return
 			}
-			time.Sleep(10 * time.Millisecond)
+			time.Sleep(callInterval)
 		}
-		t.Logf("%d requests succeeded", sent)
+		t.Logf("%d calls succeeded", sent)
 	})
-	return func() { cancel(); sender.Wait() }
+	stop = func() {
+		cancel()
+		sender.Wait()
+	}
+	t.Cleanup(stop)
+	return stop
 }
 
 // watchAs opens a stream and returns a channel for the error that ends it.

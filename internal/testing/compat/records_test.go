@@ -106,8 +106,6 @@ func (d *deployment) exportShop() string {
 // operatorRecords returns the state that startWithOperatorRecords stores.
 func (d *deployment) operatorRecords() map[string]proto.Message {
 	d.t.Helper()
-	identities := query(d, &donav1.ListIdentitiesReply{}, "svid list")
-	identities.Identities = slices.DeleteFunc(identities.Identities, func(i *donav1.IdentityInfo) bool { return i.GetRevokedUnix() == 0 })
 	history, err := donav1.NewInsightsClient(d.connect("host/admin/operator", d.address)).ListRollouts(d.t.Context(), &donav1.ListRolloutsRequest{Service: "shop"})
 	must(d.t, err)
 	history.Rollouts = slices.DeleteFunc(history.Rollouts, (*donav1.RolloutDetail).GetCurrent)
@@ -127,9 +125,15 @@ func (d *deployment) operatorRecords() map[string]proto.Message {
 		"service file":             &donav1.ExportReply{Content: flagsSection.ReplaceAllString(d.exportShop(), "")},
 		"value flags and segments": &donav1.ConfigSnapshot{Flags: query(d, &donav1.StatusReply{}, "status shop").GetConfig().GetFlags()},
 		"API tokens":               query(d, &donav1.ListApiTokensReply{}, "token list"),
-		"revocations":              identities,
+		"revocations":              d.revocations(),
 		"rollout history":          history,
 	}
+}
+
+func (d *deployment) revocations() *donav1.ListIdentitiesReply {
+	identities := query(d, &donav1.ListIdentitiesReply{}, "svid list")
+	identities.Identities = slices.DeleteFunc(identities.Identities, func(i *donav1.IdentityInfo) bool { return i.GetRevokedUnix() == 0 })
+	return identities
 }
 
 // runWithToken runs a CLI command against the HTTPS listener, without a certificate.

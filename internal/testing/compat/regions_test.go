@@ -6,23 +6,29 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
 	"os/exec"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/dodona-project/dodona/internal/protocol/residency"
 	"github.com/dodona-project/dodona/internal/testing/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/attest"
 )
 
 // storeRegions defines a boundary and an exception, and makes two rounds of calls inside the boundary.
-// The first is in the attestation set all-chains. The host has counted the second, and chains it later.
-// The returned function checks them.
+// The first is in the attestation set all-chains, and in a daily total.
+// The host has counted the second, and chains it later. The returned function checks them.
 func (d *deployment) storeRegions() (check func()) {
 	r := newRegional(d)
 	r.setRegions()
 	d.dona("policy set rates --cross-boundary")
+	d.dona("policy set quotes --cross-boundary")
+	d.dona("policy set quotes --cross-boundary=false") // for the history of the rules
 	r.serve(released, "v1")
 	d.awaitEndpoints("pay", 2)
 	proxy := r.startCaller(proxyOf(released), inside, "edge-cache")
@@ -34,9 +40,11 @@ func (d *deployment) storeRegions() (check func()) {
 	r.awaitCounted(2 * callsPerRound)
 	proxy.Stop(patience)
 	before := d.regionRecords()
+	total := d.dailyTotal()
 
 	return func() {
 		d.expectRecords(d.regionRecords(), before)
+		d.expectRecords(d.dailyTotal(), total)
 		d.awaitEndpoints("pay", 2)
 		r.checkCalls(released)
 	}
@@ -49,11 +57,47 @@ func (d *deployment) regionRecords() map[string]proto.Message {
 	}
 }
 
+// dailyTotal returns the first total of the calls to pay, as its line in the chain @totals.
+func (d *deployment) dailyTotal() map[string]proto.Message {
+	t := d.t
+	t.Helper()
+	dir := t.TempDir() + "/totals"
+	d.dona("attest fetch @totals --out", dir)
+	pages, _, err := attest.ReadPages(os.DirFS(dir))
+	must(t, err)
+	report, err := attest.Parse(pages[0].Report)
+	must(t, err)
+	for _, line := range report.Entries {
+		var entry struct {
+			Kind   string
+			Detail struct{ Chain string }
+		}
+		must(t, json.Unmarshal(line, &entry))
+		if entry.Kind == "total.flows" && entry.Detail.Chain == "pay" {
+			return map[string]proto.Message{"daily total": wrapperspb.String(string(line))}
+		}
+	}
+	t.Fatalf("@totals has no total of pay: %s", report.Entries)
+	return nil
+}
+
+// awaitMissingProxy waits until the proxy of blog, which was connected when the data was saved, is
+// missing. Only the record of its account has its machine.
+func (d *deployment) awaitMissingProxy() {
+	systest.Within(d.t, patience, func() error {
+		callers := query(d, &donav1.ListMissingCallersReply{}, "caller list --service blog").GetCallers()
+		for _, c := range callers {
+			if c.GetCaller() == "blog" && c.GetRegion() == outside && c.GetMachine() != "" {
+				return nil
+			}
+		}
+		return fmt.Errorf("the missing callers of blog are %v", callers)
+	})
+}
+
 // continueRegions checks the saved data of storeRegions with new endpoints.
 func (d *deployment) continueRegions() {
-	systest.UntilWithin(d.t, patience, "the saved endpoints of pay to expire", func() bool {
-		return len(query(d, &donav1.StatusReply{}, "status pay").GetConfig().GetEndpoints()) == 0
-	})
+	d.awaitNoEndpoint("pay")
 	// The callers that were connected when the data was saved have been stopped since. The changelog says to forget them.
 	systest.UntilWithin(d.t, patience, "the saved callers to be missing", func() bool {
 		return len(query(d, &donav1.ListMissingCallersReply{}, "caller list").GetCallers()) > 0
@@ -71,24 +115,37 @@ func (r *regional) checkCalls(proxy version) {
 	r.awaitLogged(2 * callsPerRound)
 	r.expectRound(r.startCaller(proxyOf(proxy), inside, "new-cache"), "v1-"+inside)
 	r.awaitLogged(3 * callsPerRound)
-	r.dona("attest fetch --all --evidence --out later-chains") // every entry, with either release's CLI
-	r.verifySet("later-chains", 3*callsPerRound)
+	r.dona("attest fetch --all --out summed-chains")
+	r.verifySet("summed-chains", 3*callsPerRound)
+	r.dona("attest fetch --all --evidence --out later-chains") // every entry, so the verifier sums them again
+	if r.verifySet("later-chains", 3*callsPerRound).CheckedTotals == 0 {
+		r.t.Error("the verifier has checked no daily total")
+	}
 }
 
 // verifySet has the current CLI verify an attestation set, in which n calls have stayed inside the boundary.
-func (r *regional) verifySet(dir string, n int) {
+func (r *regional) verifySet(dir string, n int) boundaryPage {
 	r.t.Helper()
-	if page := r.verifyBoundary(dir, "host/data/attestation.pem"); page.Totals.Bounded != n {
+	page := r.verifyBoundary(dir, "host/data/attestation.pem")
+	if page.Totals.Bounded != n {
 		r.t.Errorf("%s has %d calls, want %d: %s", dir, page.Totals.Bounded, n, page.Conclusion)
 	}
-	r.verifyWithOpenSSL(dir + "/chains/pay")
+	chain := dir + "/chains/pay"
+	_, err := os.Stat(r.Path(chain))
+	if errors.Is(err, fs.ErrNotExist) { // the set has only its daily totals
+		chain = dir + "/chains/@totals"
+	}
+	r.verifyWithOpenSSL(chain)
+	return page
 }
 
 // boundaryPage is the output of dona attest verify for a set.
 type boundaryPage struct {
-	Conclusion string
-	Totals     struct{ Recorded, Bounded, Crossing, Exception, Transition int }
-	Gaps       []struct {
+	Conclusion    string
+	MayHaveLeft   bool `json:"may_have_left"`
+	CheckedTotals int  `json:"checked_totals"`
+	Totals        struct{ Recorded, Bounded, Crossing, Exception, Transition int }
+	Gaps          []struct {
 		residency.Gap
 		Open bool
 	}
@@ -104,7 +161,8 @@ func (p boundaryPage) hasGap(reason residency.Reason) bool {
 }
 
 // verifyBoundary has the current CLI verify a set in which no call has left. The verifier cannot rule
-// that out for the time of a host that did not keep track of every caller, and must then exit with 11.
+// that out for the time of a host that did not keep track of every caller, or for the time that a
+// restore has lost, and must then exit with 11.
 func (d *deployment) verifyBoundary(dir, key string) (page boundaryPage) {
 	t := d.t
 	t.Helper()
@@ -114,8 +172,9 @@ func (d *deployment) verifyBoundary(dir, key string) (page boundaryPage) {
 	}
 	exit, failed := errors.AsType[*exec.ExitError](err)
 	inconclusive := failed && exit.ExitCode() == 11
-	if failed != inconclusive || inconclusive != page.hasGap(residency.EarlierRelease) {
-		t.Errorf("the verification of %s must fail only for the time of an earlier release, got %v:\n%s", dir, err, out)
+	excused := page.hasGap(residency.EarlierRelease) || d.restored && page.hasGap(residency.Restored)
+	if failed != inconclusive || inconclusive != excused {
+		t.Errorf("the verification of %s must fail only for the time of an earlier release or a restore, got %v:\n%s", dir, err, out)
 	}
 	if left := page.Totals.Crossing + page.Totals.Exception + page.Totals.Transition; left > 0 {
 		t.Errorf("%s has %d calls that left: %s", dir, left, page.Conclusion)
@@ -134,6 +193,7 @@ func (d *deployment) verifyWithOpenSSL(dir string) {
 	t.Helper()
 	systest.Tool(t, "openssl")
 	script := `cp -R "$1" "$2"; cp host/data/attestation.pem "$2/public.pem"; cd "$2"` + "\n"
+	script += "test -e report.json || gunzip -k report.json.gz\n"
 	script += commandsUnder(t, []string{current.page(t, "docs/services/audit.md")}, "Verify with openssl")
 	out, err := d.Run("sh", "-euc", script, "sh", dir, t.TempDir()+"/report")
 	must(t, err)

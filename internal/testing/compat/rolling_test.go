@@ -3,22 +3,18 @@
 package compat
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
-	"github.com/dodona-project/dodona/internal/protocol/residency"
 	"github.com/dodona-project/dodona/internal/testing/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // TestRollingUpgrade upgrades two hosts on Redis and their proxies during a rollout, goes back, and
-// upgrades again. No call may fail or leave its boundary. Once the hosts have raised the format, the
-// previous release refuses the store.
+// upgrades again. No call may fail, leave its boundary or reach a database that is not its primary.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	g := newGuide(t, current, released)
@@ -32,19 +28,28 @@ func TestRollingUpgrade(t *testing.T) {
 	c.retry("rollout start pay --stable v1 --canary v2 --steps 20,30,40,50,60,100 --step 1h")
 	c.proxies = []*traffic{c.send(proxyOf(released), inside, "inside-cache"), c.send(proxyOf(released), outside, "outside-cache")}
 	sdk := c.send([]string{released.program("caller")}, inside, "sdk-cache")
+	checkPrimaries := c.storePrimaries()
+	checkPlaintext := c.storePlaintextRules()
+	stopMTLS := c.callOverMTLS(inside, insideDB)
 	c.expectStep(20)
 
 	t.Log("one host of each version")
 	g.install(current)
 	g.sh(`kill $a; wait $a; dona-host --config a/dona.yaml & a=$!
 until curl -fs --cacert bundle.pem https://127.0.0.1:7602/readyz; do sleep 1; done`)
+	g.cli = released // the other host rejects the changes of a newer CLI
 	c.promote("127.0.0.1:7600", 30)
 	c.promote("127.0.0.1:7610", 40)
 
 	t.Log("upgrade")
+	g.cli = current
 	g.follow("Hosts on Redis")
 	c.replaceProxies(current)
 	c.promote("127.0.0.1:7600", 50)
+	checkPrimaries()
+	checkPlaintext()
+	c.dona("policy set db --primary", firstDB, "--primary-for", outside)
+	plaintext := c.plaintextRules()
 
 	t.Log("go back")
 	c.replaceProxies(released)
@@ -52,22 +57,22 @@ until curl -fs --cacert bundle.pem https://127.0.0.1:7602/readyz; do sleep 1; do
 	g.follow("Hosts on Redis")
 	g.dona("store check")
 	c.promote("127.0.0.1:7610", 60)
+	c.connectToDB(released, outside, firstDB).Stop(patience)
+	c.expectRecords(c.plaintextRules(), plaintext)
 
-	t.Log("upgrade again, and raise the format")
+	t.Log("upgrade again")
 	g.install(current)
 	g.follow("Hosts on Redis")
 	c.replaceProxies(current)
 	c.expectStep(60)
-	c.skipADay()
 	g.dona("rollout promote pay --all")
 	c.awaitPromotion()
-	g.sh("kill $b; wait $b")
-	g.expectFormatRefused("--config", g.Path("b/dona.yaml"))
 	g.dona("store check")
 
 	for _, sender := range append(c.proxies, sdk) {
 		sender.stop()
 	}
+	stopMTLS()
 	c.expectNoCrossing()
 }
 
@@ -88,25 +93,11 @@ type traffic struct {
 
 // send starts a caller, and calls through it until stop. A failed call fails the test.
 func (c *cluster) send(command []string, region, cache string) *traffic {
-	ctx, cancel := context.WithCancel(c.t.Context())
-	var sender sync.WaitGroup
 	s := &traffic{caller: c.pay.startCaller(command, region, cache)}
-	s.stop = func() {
-		cancel()
-		sender.Wait()
-	}
-	c.t.Cleanup(s.stop)
-	sender.Go(func() {
-		for ctx.Err() == nil {
-			s.mu.Lock()
-			err := s.caller.call()
-			s.mu.Unlock()
-			if err != nil {
-				c.t.Errorf("a call failed at %s: %v", time.Now().Format(time.StampMilli), err)
-				return
-			}
-			time.Sleep(10 * time.Millisecond)
-		}
+	s.stop = keepCalling(c.t, func() error {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.caller.call()
 	})
 	return s
 }
@@ -178,7 +169,8 @@ func (c *cluster) expectNoCrossing() {
 		t.Error("the endpoints outside the boundary have served nobody, so their counts prove nothing")
 	}
 	c.dona("attest fetch --all --out chains")
-	if page := c.verifyBoundary("chains", "a/data/attestation.pem"); page.Totals.Recorded == 0 || page.hasGap(residency.OlderHost) {
-		t.Errorf("want calls, and no gap for a host that ignores regions, got %+v", page)
+	page := c.verifyBoundary("chains", "a/data/attestation.pem")
+	if page.Totals.Recorded == 0 || page.MayHaveLeft {
+		t.Errorf("want calls, and none that may have left unseen, got %+v", page)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -27,7 +28,7 @@ var save = flag.Bool("save", false, "write the archives that the built release l
 // savedFiles are the patterns of the files in a saved archive. Not every release and store has all.
 // The keys are those of a throwaway host, whose CA expires ten years after the data was saved.
 var savedFiles = []string{
-	"host/data/store.db", "host/data/store.checkpoint", "host/data/redis-*", "host/data/host.id", "host/data/*.cache",
+	"host/data/store.db", "host/data/store.checkpoint", "host/data/store.id", "host/data/redis-*", "host/data/host.id", "host/data/*.cache",
 	"host/data/ca", "host/data/attestation.*", "host/data/segments", "host/data/cluster-plugins",
 	"backup.db", "archive.backup", "before-*", "all-chains", "heads.json", "exported.yaml", "signing.key.pub", "state.gob",
 }
@@ -40,6 +41,16 @@ type savedState struct {
 	Totals  []byte            // of storePoolTotals, in the protobuf wire format
 	Reports []string          // directories of attestations
 	Redis   [][]string        // commands that recreate the Redis store
+}
+
+// decode returns the saved records that have the names and types of those in like.
+func (s savedState) decode(t *testing.T, like map[string]proto.Message) map[string]proto.Message {
+	records := map[string]proto.Message{}
+	for name, record := range like {
+		records[name] = record.ProtoReflect().New().Interface()
+		must(t, proto.Unmarshal(s.Records[name], records[name]))
+	}
+	return records
 }
 
 // TestSavedData opens the stores, backups, audit logs and machines in testdata/saved with the current
@@ -85,12 +96,10 @@ func savedArchive(t *testing.T, r release, kind string, write func(t *testing.T,
 
 func testSavedEmbeddedStore(t *testing.T, r release) {
 	archive := savedArchive(t, r, "embedded", func(t *testing.T, archive string) { saveData(t, "embedded", archive) })
-	t.Run("store", func(t *testing.T) {
-		d, state := loadData(t, "embedded", archive)
-		d.checkSavedData(r, state)
-	})
+	testSavedStore(t, r, "embedded", archive)
 	for _, store := range []string{"embedded", "redis"} {
 		t.Run("backup to "+store, func(t *testing.T) {
+			t.Parallel()
 			d, state := loadData(t, store, archive)
 			d.restoreBackup(r)
 			d.checkSavedData(r, state)
@@ -100,8 +109,21 @@ func testSavedEmbeddedStore(t *testing.T, r release) {
 
 func testSavedRedisStore(t *testing.T, r release) {
 	archive := savedArchive(t, r, "redis", func(t *testing.T, archive string) { saveData(t, "redis", archive) })
-	d, state := loadData(t, "redis", archive)
-	d.checkSavedData(r, state)
+	testSavedStore(t, r, "redis", archive)
+}
+
+func testSavedStore(t *testing.T, r release, store, archive string) {
+	t.Run("store", func(t *testing.T) {
+		t.Parallel()
+		d, state := loadData(t, store, archive)
+		d.checkSavedData(r, state)
+	})
+	if r.since("0.10.0") {
+		t.Run("lost store", func(t *testing.T) {
+			t.Parallel()
+			testSavedRules(t, r, store, archive)
+		})
+	}
 }
 
 // restoreBackup replaces the data directory and the store with the contents of backup.db.
@@ -168,8 +190,18 @@ func saveData(t *testing.T, store, archive string) {
 }
 
 // loadData returns a deployment of the current programs with an archive's data. It does not start the host.
-func loadData(t *testing.T, store, archive string) (d *deployment, state savedState) {
+func loadData(t *testing.T, store, archive string) (*deployment, savedState) {
 	d, server := deployOn(t, current, store)
+	state := d.unpack(archive)
+	if server != nil {
+		loadRedis(t, server, state.Redis)
+	}
+	return d, state
+}
+
+// unpack replaces the host's data directory with that of an archive.
+func (d *deployment) unpack(archive string) (state savedState) {
+	t := d.t
 	must(t, os.RemoveAll(d.Path("host/data")))
 	must(t, os.RemoveAll(d.Path("host/admin")))
 	must(t, os.Mkdir(d.Path("host/data"), 0o700))
@@ -179,15 +211,21 @@ func loadData(t *testing.T, store, archive string) (d *deployment, state savedSt
 	must(t, err)
 	must(t, gob.NewDecoder(file).Decode(&state))
 	must(t, file.Close())
-	if server != nil {
-		loadRedis(t, server, state.Redis)
-	}
 
 	// The ports of the saved proxies may now belong to other programs.
 	config, err := os.ReadFile(d.Path("host/dona.yaml"))
 	must(t, err)
 	d.Write("host/dona.yaml", strings.Replace(string(config), allowLoopbackProbes, "", 1))
-	return d, state
+	return state
+}
+
+// prepareSavedHost adds to a saved data directory what its archive lacks.
+func (d *deployment) prepareSavedHost(r release) {
+	if r.since("0.3.0") {
+		d.configureHost(fmt.Sprintf("plugins.signing_keys_file: %q", d.Path("signing.key.pub")))
+	}
+	_, err := d.Run(current.program("dona-host"), "operator", "host") // saved identities would expire
+	must(d.t, err)
 }
 
 // checkSavedData starts the current host, compares its records with the saved ones, and continues
@@ -197,11 +235,7 @@ func (d *deployment) checkSavedData(r release, state savedState) {
 	for _, report := range state.Reports {
 		d.verifyAttestation(report)
 	}
-	if r.since("0.3.0") {
-		d.configureHost(fmt.Sprintf("plugins.signing_keys_file: %q", d.Path("signing.key.pub")))
-	}
-	_, err := d.Run(current.program("dona-host"), "operator", "host") // saved identities would expire
-	must(t, err)
+	d.prepareSavedHost(r)
 	d.startHost(current)
 	// The endpoints return first, because the host rolls back a canary that has none.
 	if r.since("0.7.0") {
@@ -220,10 +254,12 @@ func (d *deployment) checkSavedData(r release, state savedState) {
 	d.awaitUnredactedPolicy()
 
 	after := d.lastingRecords(r)
-	before := map[string]proto.Message{}
-	for name, record := range after {
-		before[name] = record.ProtoReflect().New().Interface()
-		must(t, proto.Unmarshal(state.Records[name], before[name]))
+	before := state.decode(t, after)
+	if !r.since("0.10.0") {
+		for name := range after {
+			clearDefaults(after[name])
+			clearDefaults(before[name])
+		}
 	}
 	d.expectRecords(after, before)
 	if r.since("0.2.0") {
@@ -242,11 +278,23 @@ func (d *deployment) checkSavedData(r release, state savedState) {
 	if r.since("0.8.0") {
 		d.continueCheckAfterPromotion(current)
 	}
+	if r.since("0.10.0") {
+		d.checkPoolEnvironment()
+		d.checkTestNames()
+		d.enrollPlaintextServices()
+		d.checkPlaintextRules()
+		d.enrollVariantServices()
+		d.checkVariantRules()
+		d.awaitMissingProxy()
+	}
 	if r.since("0.9.0") {
 		var totals controlplanev1.GetTrafficResponse
 		must(t, proto.Unmarshal(state.Totals, &totals))
 		d.expectPoolTotals(&totals)
 		d.continueRegions()
+	}
+	if r.since("0.10.0") {
+		d.continuePrimaries() // after the calls from the boundary have been counted
 	}
 
 	if !sameRouting(a.awaitSplit(25), state.Routed) {
@@ -288,7 +336,39 @@ func (d *deployment) lastingRecords(r release) map[string]proto.Message {
 	if r.since("0.9.0") {
 		maps.Copy(records, d.regionRecords())
 	}
+	if r.since("0.10.0") {
+		maps.Copy(records, d.recordsSince010())
+	}
 	return records
+}
+
+// recordsSince010 returns the part of lastingRecords that 0.10.0 has added.
+func (d *deployment) recordsSince010() map[string]proto.Message {
+	records := d.primaries()
+	maps.Copy(records, d.plaintextRules())
+	maps.Copy(records, d.dailyTotal())
+	maps.Copy(records, d.testResults())
+	maps.Copy(records, d.variantRules())
+	return records
+}
+
+// exportedDefaults matches the rollout settings that hosts up to 0.9.0 export although nobody wrote them.
+var exportedDefaults = regexp.MustCompile(`(?m)^  (steps:\n    - 5%\n    - 25%\n    - 50%\n    - 100%|step: 30s|gate: compare|max_error: 5%|min_requests: 20|reshuffle: true)\n`)
+
+// clearDefaults makes the records of different releases comparable. Later ones name the gate of a
+// rollout, and export no defaults.
+func clearDefaults(record proto.Message) {
+	switch r := record.(type) {
+	case *donav1.ExportReply:
+		r.Content = exportedDefaults.ReplaceAllString(r.Content, "")
+		r.Revision = "" // a hash of the text
+	case *donav1.ListRolloutsReply:
+		for _, rollout := range r.Rollouts {
+			if rollout.Spec != nil {
+				rollout.Spec.Gate = ""
+			}
+		}
+	}
 }
 
 // clearCauses removes the typed causes and warnings, which releases before 0.9.0 did not report.

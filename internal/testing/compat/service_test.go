@@ -61,6 +61,14 @@ func (d *deployment) awaitEndpoints(service string, n int) {
 	})
 }
 
+// awaitNoEndpoint waits until the endpoints of a service in saved data have expired.
+func (d *deployment) awaitNoEndpoint(service string) {
+	d.t.Helper()
+	systest.UntilWithin(d.t, patience, "the saved endpoints of "+service+" to expire", func() bool {
+		return len(query(d, &donav1.StatusReply{}, "status "+service).GetConfig().GetEndpoints()) == 0
+	})
+}
+
 // app is a running testdata/app.
 type app struct {
 	*systest.Process

@@ -5,8 +5,7 @@ package compat
 import (
 	"errors"
 	"fmt"
-	"os"
-	"regexp"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -20,50 +19,38 @@ import (
 
 const extract = "pool extract --upstream spare --key order-1"
 
-// formatCopy is where a host copies the previous release's embedded store before it raises the format.
-const formatCopy = "host/data/store.db.format-1"
-
-// TestUpgradeEmbeddedStore upgrades a store, which the previous release then refuses. One restore goes back.
-func TestUpgradeEmbeddedStore(t *testing.T) {
+// TestUpgrade upgrades a host with every kind of record, and goes back, while released clients call
+// services over mTLS. The previous release must read what the current one has written.
+func TestUpgrade(t *testing.T) {
 	t.Parallel()
-	d := newDeployment(t, released, "embedded").withPlugins()
-	before := upgrade(d)
-	d.stopHost()
-	d.expectFormatRefused("--config", d.Path("host/dona.yaml"))
-
-	must(t, os.Rename(d.Path("host/data/store.db"), d.Path("upgraded.db")))
-	d.dona("store restore", formatCopy, "--data-dir", "host/data")
-	d.startHost(released)
-	d.dona("store check")
-	d.awaitUnredactedPolicy()
-	d.expectRecords(d.settings(), before)
-}
-
-// TestUpgradeRedisStore upgrades a store, and goes back without a restore before its format is raised.
-func TestUpgradeRedisStore(t *testing.T) {
-	t.Parallel()
-	d, _ := deployOn(t, released, "redis")
-	upgrade(d)
-	before := d.records()
-	d.stopHost()
-	d.startHost(released)
-	d.dona("store check")
-	d.awaitUnredactedPolicy()
-	d.expectRecords(d.records(), before)
-	d.attest("downgraded")
-}
-
-// expectFormatRefused checks that the previous release's host does not start on a store.
-func (d *deployment) expectFormatRefused(args ...string) {
-	d.t.Helper()
-	host := d.start(released.program("dona-host"), args...)
-	systest.UntilWithin(d.t, patience, "the released host to exit", func() bool {
-		exited, _ := host.Exited()
-		return exited
-	})
-	if code := host.Wait(); code != systest.ExitRefused || !strings.Contains(host.Output(), "format") {
-		d.t.Fatalf("the released host exited with %d, want %d because of the format:\n%s", code, systest.ExitRefused, host.Output())
+	for _, store := range []string{"embedded", "redis"} {
+		t.Run(store, func(t *testing.T) {
+			t.Parallel()
+			d, _ := deployOn(t, released, store)
+			upgrade(d)
+			goBack(d)
+		})
 	}
+}
+
+func goBack(d *deployment) {
+	d.dona("policy set db --primary", insideDB, "--primary-for", outside)
+	records := func() map[string]proto.Message {
+		all := d.records()
+		maps.Copy(all, d.regionRecords())
+		maps.Copy(all, d.recordsSince010())
+		return all
+	}
+	before := records()
+	stopCalls := d.callOverMTLS(outside, insideDB)
+	d.stopHost()
+	d.startHost(released)
+	d.dona("store check")
+	d.awaitUnredactedPolicy()
+	d.expectRecords(records(), before)
+	d.connectToDB(released, outside, insideDB)
+	stopCalls()
+	d.attest("downgraded")
 }
 
 // fill starts a released host and stores every kind of record that it has. The checks are for the
@@ -71,9 +58,12 @@ func (d *deployment) expectFormatRefused(args ...string) {
 func (d *deployment) fill() (checks []func()) {
 	d.configureHost("audit.summary_interval: 1h") // so that some call totals are not chained yet
 	d.trustSigningKey()
+	checkOperatorRecords := d.startWithOperatorRecords()
+	finishPictures := d.startPictures()
 	checks = []func(){
-		d.startWithOperatorRecords(), d.storeFlagHistory(), d.storeClusterPlugin(), d.storeAutomaticServices(), d.storeStickyCookies(),
-		d.storeComparisons(), d.storeRememberedPages(), d.storePictures(), d.storeBake(), d.storeCheckAfterPromotion(), d.storeRegions(),
+		checkOperatorRecords, d.storeFlagHistory(), d.storeClusterPlugin(), d.storeAutomaticServices(), d.storeStickyCookies(),
+		d.storeComparisons(), d.storeRememberedPages(), d.storeBake(), d.storeCheckAfterPromotion(), finishPictures(), d.storeRegions(),
+		d.storePrimaries(), d.storePlaintextRules(), d.storeTestResults(), d.storeVariantRules(),
 	}
 	checks = slices.Insert(checks, 0, d.storeSuspicions()) // stored last and checked first, because its test expires
 	d.configureService()
@@ -87,8 +77,8 @@ func (d *deployment) fill() (checks []func()) {
 }
 
 // upgrade fills a released host, stops it in the middle of a rollout, and starts the current host on
-// the same data. The released clients keep running. It returns the settings from before the upgrade.
-func upgrade(d *deployment) (settings map[string]proto.Message) {
+// the same data. The released clients keep running.
+func upgrade(d *deployment) {
 	t := d.t
 	checks := d.fill()
 	bootstrap := query(d, &donav1.CreateTokenReply{}, "svid token create --service late")
@@ -101,8 +91,8 @@ func upgrade(d *deployment) (settings map[string]proto.Message) {
 	a.awaitPlugins()
 	routed := a.awaitSplit(25)
 	before := d.records()
-	settings = d.settings()
 	reports := d.attest("before")
+	stopCalls := d.callOverMTLS(outside, outsideDB)
 	d.stopHost()
 
 	d.cli = current
@@ -121,6 +111,9 @@ func upgrade(d *deployment) (settings map[string]proto.Message) {
 	}
 	d.expectRecords(d.records(), before)
 	d.expectPoolTotals(totals)
+	d.checkPoolEnvironment()
+	d.connectToDB(released, outside, outsideDB).Stop(patience)
+	stopCalls()
 	for _, check := range checks {
 		check()
 	}
@@ -128,7 +121,6 @@ func upgrade(d *deployment) (settings map[string]proto.Message) {
 	a.awaitPlugins()
 	d.checkGateway(gateway)
 	a.finishRollout()
-	return settings
 }
 
 // finishRollout checks that the stored rollout advances, and that its error limit still applies.
@@ -157,31 +149,10 @@ func (d *deployment) awaitUnredactedPolicy() {
 func (d *deployment) expectRecords(after, before map[string]proto.Message) {
 	d.t.Helper()
 	for name, got := range after {
-		if proto.Size(got) == 0 || !proto.Equal(withoutDefaults(got), withoutDefaults(before[name])) {
+		if proto.Size(got) == 0 || !proto.Equal(got, before[name]) {
 			d.t.Errorf("%s after the change of version:\n%v\nbefore:\n%v", name, got, before[name])
 		}
 	}
-}
-
-// exportedDefaults matches the rollout settings that hosts up to 0.9.0 export although nobody wrote them.
-var exportedDefaults = regexp.MustCompile(`(?m)^  (steps:\n    - 5%\n    - 25%\n    - 50%\n    - 100%|step: 30s|gate: compare|max_error: 5%|min_requests: 20|reshuffle: true)\n`)
-
-// withoutDefaults makes the records of different releases comparable. Later ones name the gate of a
-// rollout, and export no defaults.
-func withoutDefaults(record proto.Message) proto.Message {
-	record = proto.Clone(record)
-	switch r := record.(type) {
-	case *donav1.ExportReply:
-		r.Content = exportedDefaults.ReplaceAllString(r.Content, "")
-		r.Revision = "" // a hash of the text
-	case *donav1.ListRolloutsReply:
-		for _, rollout := range r.Rollouts {
-			if rollout.Spec != nil {
-				rollout.Spec.Gate = ""
-			}
-		}
-	}
-	return record
 }
 
 // records returns the stored state that an upgrade must not change.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dodona-project/dodona/host"
+	"github.com/dodona-project/dodona/internal/process/buildinfo"
 	"github.com/dodona-project/dodona/internal/testing/e2e/shell"
 	"github.com/dodona-project/dodona/internal/testing/systest"
 	"github.com/dodona-project/dodona/internal/text/semver"
@@ -82,7 +82,7 @@ func (r release) since(first string) bool {
 // development version everywhere, and that it sorts after the previous release.
 func TestDevelopmentVersion(t *testing.T) {
 	t.Parallel()
-	want := strings.TrimSuffix(host.Version, "-dev") + "-dev"
+	want := strings.TrimSuffix(buildinfo.Source, "-dev") + "-dev"
 	if release(released.name).since(want) {
 		t.Errorf("%s does not sort after release %s", want, released.name)
 	}

@@ -103,5 +103,9 @@ dona setup web --engine docker
 docker rmi "dona/web:$(name image)"
 docker rmi sha256:image
 ship --back="$(name image)"
-expect_site "image hi"
+if [ -e /var/lib/docker/volume ]; then
+  expect_site "image hi kept" # written while the pruned image served
+else
+  expect_site "image hi"
+fi
 dona store check

@@ -4,7 +4,7 @@
 # Ships six versions with the released programs, and archives the machine for ship-continue.sh.
 # Five are promoted, which is as many as dona ship keeps. The archive also has the shipped
 # directories in /srv/builds, and each version's name in /srv/names. The site
-# gets a persistent path and a worker before the fourth version.
+# gets a persistent path and a worker before the fourth version. The images share a VOLUME.
 set -euo pipefail
 exec 4<"${1%/*}"
 archive=/proc/self/fd/4/${1##*/} # its directory may be covered next
@@ -30,15 +30,20 @@ for label in first second third undone; do
   chmod +x /srv/builds/$label/work
 done
 
+mkdir /var/lib/docker
+touch /var/lib/docker/volume
 listen_without_socket
 install_package released
 dona setup web --listen 127.0.0.1:8080 --health /up -- ./serve
 dona setup web --engine docker
 ship old-image --image registry.test/old-image --env-file <(echo GREETING=hi)
+volume=$(echo /srv/web/.persist/*data)
+echo kept >"$volume/note"
 dona setup web --engine none
 ship first /srv/builds/first
 dona setup web --engine docker
 ship image --image registry.test/image
+await_response "image hi kept" http://127.0.0.1:8080
 dona setup web --engine none
 dona setup web --persist media/uploads --worker 'queue=./work "new mail"' --worker-stop-timeout 20s
 ship second /srv/builds/second --env-file <(echo 'GREETING="good day"')

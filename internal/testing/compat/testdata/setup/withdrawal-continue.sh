@@ -31,3 +31,11 @@ mv /var/lib/dona/data/store.db store.db.old
 dona store restore /srv/backup.db --data-dir /var/lib/dona/data
 systemctl start dona-host.service
 expect_withdrawn
+
+if [ -e /srv/builds/stable/check ]; then
+  echo "== Change a setting, which the saved test command must reject"
+  dona store release
+  echo FAULT=1 >fault.env
+  ! dona ship web --env-file fault.env --max-wait 90s >log 2>&1 || fail "a version that fails its test serves"
+  grep "has its page" log || fail "the saved test has not stopped the version: $(cat log)"
+fi

@@ -2,7 +2,7 @@
 # Usage: withdrawal-save.sh ARCHIVE MACHINE-ARGUMENT...
 #
 # Has a released dona ship withdraw the rollout of the version slow, and archives the machine with a
-# backup of its store for withdrawal-continue.sh.
+# backup of its store for withdrawal-continue.sh. The stable version has a test, which fails if FAULT is set.
 set -euo pipefail
 exec 4<"${1%/*}"
 archive=/proc/self/fd/4/${1##*/} # its directory may be covered next
@@ -16,12 +16,17 @@ build() {
   chmod +x "/srv/builds/$1/serve"
 }
 
-build stable 'exec site -variant stable'
+build stable 'exec site -variant "stable$FAULT"'
+cat >/srv/builds/stable/check <<'END'
+failure='<failure message="wrong page"/>'
+if [ "$(curl -fsS --noproxy '*' "$1")" = stable ]; then failure=; fi
+echo "<testsuite name='site'><testcase name='has its page'>$failure</testcase></testsuite>" >"$2"
+END
 build slow 'exec sleep infinity'
 listen_without_socket
 install_package released
 dona setup web --listen 127.0.0.1:8080 --health /up -- ./serve
-dona ship web /srv/builds/stable --variant stable
+dona ship web /srv/builds/stable --variant stable --test 'sh check {url} {report}'
 
 dona ship web /srv/builds/slow --variant slow &
 until [[ $(dona status web) = *"stable -> slow"* ]]; do sleep 0.2; done
