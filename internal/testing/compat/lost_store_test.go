@@ -20,10 +20,13 @@ func testSavedRules(t *testing.T, r release, store, archive string) {
 	d, server := deployOn(t, current, store)
 	state := d.unpack(archive)
 	if server != nil {
+		loadRedis(t, server, state.Redis)
+	}
+	d.prepareSavedHost(r) // requires the store
+	if server != nil {
 		server.Do("FLUSHALL")
 	}
 	must(t, os.RemoveAll(d.Path("host/data/store.db")))
-	d.prepareSavedHost(r)
 	d.launchHost(current)
 	systest.Within(t, patience, func() error {
 		_, err := d.Run(current.program("dona"), "store", "adopt", "--reason", "the store is lost")
@@ -40,7 +43,7 @@ func testSavedRules(t *testing.T, r release, store, archive string) {
 	maps.Copy(rules, d.regionRecords())
 	maps.Copy(rules, d.primaries())
 	maps.Copy(rules, d.plaintextRules())
-	d.expectRecords(rules, state.decode(t, rules))
+	d.expectSavedRecords(r, rules, state)
 	if got := checkout.GetPolicy().GetResidency(); got.GetRuleId() != "gdpr" || strings.Join(got.GetAllowedRegions(), " ") != "eu" {
 		t.Errorf("the residency rule is %v", got)
 	}

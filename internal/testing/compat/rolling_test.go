@@ -9,6 +9,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/dodona-project/dodona/internal/client/cache"
 	"github.com/dodona-project/dodona/internal/testing/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -27,7 +28,7 @@ func TestRollingUpgrade(t *testing.T) {
 	c.awaitEndpoints("pay", 4)
 	c.retry("rollout start pay --stable v1 --canary v2 --steps 20,30,40,50,60,100 --step 1h")
 	c.proxies = []*traffic{c.send(proxyOf(released), inside, "inside-cache"), c.send(proxyOf(released), outside, "outside-cache")}
-	sdk := c.send([]string{released.program("caller")}, inside, "sdk-cache")
+	c.sdk = c.send([]string{released.program("caller")}, inside, "sdk-cache")
 	checkPrimaries := c.storePrimaries()
 	checkPlaintext := c.storePlaintextRules()
 	stopMTLS := c.callOverMTLS(inside, insideDB)
@@ -69,7 +70,7 @@ until curl -fs --cacert bundle.pem https://127.0.0.1:7602/readyz; do sleep 1; do
 	c.awaitPromotion()
 	g.dona("store check")
 
-	for _, sender := range append(c.proxies, sdk) {
+	for _, sender := range append(c.proxies, c.sdk) {
 		sender.stop()
 	}
 	stopMTLS()
@@ -81,6 +82,7 @@ type cluster struct {
 	*guide
 	pay     *regional
 	proxies []*traffic
+	sdk     *traffic
 }
 
 // traffic calls pay through one caller at a time, as a load balancer in front of it would.
@@ -137,19 +139,27 @@ func (c *cluster) awaitPromotion() {
 }
 
 // awaitCallers waits for a state of the rollout, which both proxies and the SDK must have applied.
+// Their caches show that. The hosts' counts omit a caller that watches one host and reports to the other.
 func (c *cluster) awaitCallers(reached func(*donav1.RolloutStatus) bool) {
 	c.t.Helper()
 	systest.Within(c.t, patience, func() error {
-		var applied uint32
-		for host := range strings.SplitSeq(c.address, ",") { // each counts its own callers
+		var newest uint64
+		for host := range strings.SplitSeq(c.address, ",") {
 			status := query(c.deployment, &donav1.StatusReply{}, "status pay --host "+host)
 			if !reached(status.GetRollout()) {
 				return fmt.Errorf("the rollout at %s is %v", host, status.GetRollout())
 			}
-			applied += status.GetWatchers().GetOnCurrentVersion()
+			newest = max(newest, status.GetConfig().GetVersion())
 		}
-		if want := len(c.proxies) + 1; int(applied) != want {
-			return fmt.Errorf("%d of %d callers have the newest snapshot", applied, want)
+		for _, sender := range append(c.proxies, c.sdk) {
+			dir := cache.Dir{Path: c.Path(sender.caller.cache), Region: sender.caller.region}
+			kept, err := dir.Load("pay")
+			if err != nil {
+				return err
+			}
+			if version := kept.Snapshot.Version(); version < newest {
+				return fmt.Errorf("%s has version %d, want %d", sender.caller.cache, version, newest)
+			}
 		}
 		return nil
 	})

@@ -43,14 +43,31 @@ type savedState struct {
 	Redis   [][]string        // commands that recreate the Redis store
 }
 
-// decode returns the saved records that have the names and types of those in like.
-func (s savedState) decode(t *testing.T, like map[string]proto.Message) map[string]proto.Message {
-	records := map[string]proto.Message{}
-	for name, record := range like {
-		records[name] = record.ProtoReflect().New().Interface()
-		must(t, proto.Unmarshal(s.Records[name], records[name]))
+// expectSavedRecords compares records with the saved ones of the same names.
+func (d *deployment) expectSavedRecords(r release, records map[string]proto.Message, state savedState) {
+	d.t.Helper()
+	saved := map[string]proto.Message{}
+	for name, record := range records {
+		saved[name] = record.ProtoReflect().New().Interface()
+		must(d.t, proto.Unmarshal(state.Records[name], saved[name]))
+		for _, m := range []proto.Message{record, saved[name]} {
+			clearEnrollments(m)
+			if !r.since("0.10.0") {
+				clearDefaults(m)
+			}
+		}
 	}
-	return records
+	d.expectRecords(records, saved)
+}
+
+// clearEnrollments removes what a host forgets about an identity once its SVID has expired.
+// Its revocation stays.
+func clearEnrollments(record proto.Message) {
+	list, _ := record.(*donav1.ListIdentitiesReply)
+	for _, identity := range list.GetIdentities() {
+		identity.ExpiresUnix = 0
+		identity.EnrolledBy = ""
+	}
 }
 
 // TestSavedData opens the stores, backups, audit logs and machines in testdata/saved with the current
@@ -147,7 +164,9 @@ func deployOn(t *testing.T, v version, store string) (*deployment, *redistest.Se
 		return newDeployment(t, v, store).withPlugins(), nil
 	}
 	server := redistest.Start(t, redistest.Safe...)
-	return newDeployment(t, v, "redis://"+server.Addr).withPlugins(), server
+	d := newDeployment(t, v, "redis://"+server.Addr)
+	d.configureHost("store: redis://" + server.Addr) // dona-host operator reads only the file
+	return d.withPlugins(), server
 }
 
 // saveData fills a released host, stops it in the middle of a rollout, and archives its data.
@@ -253,15 +272,7 @@ func (d *deployment) checkSavedData(r release, state savedState) {
 	d.dona("store check")
 	d.awaitUnredactedPolicy()
 
-	after := d.lastingRecords(r)
-	before := state.decode(t, after)
-	if !r.since("0.10.0") {
-		for name := range after {
-			clearDefaults(after[name])
-			clearDefaults(before[name])
-		}
-	}
-	d.expectRecords(after, before)
+	d.expectSavedRecords(r, d.lastingRecords(r), state)
 	if r.since("0.2.0") {
 		d.dona("diff --prune -f exported.yaml") // fails if anything would change
 		d.checkArchive()
