@@ -170,7 +170,8 @@ func Eventually(t testing.TB, check func() error) {
 // Within is Eventually with another time limit.
 func Within(t testing.TB, limit time.Duration, check func() error) {
 	t.Helper()
-	deadline := time.Now().Add(limit)
+	begin := time.Now()
+	deadline := begin.Add(limit)
 	for wait := 5 * time.Millisecond; ; wait = min(2*wait, 50*time.Millisecond) {
 		start := time.Now()
 		err := check()
@@ -180,7 +181,9 @@ func Within(t testing.TB, limit time.Duration, check func() error) {
 		if start.After(deadline) {
 			t.Fatalf("after %s: %v", limit, err)
 		}
-		time.Sleep(min(max(wait, 8*time.Since(start)), 250*time.Millisecond))
+		// Many checks start a program. In a long wait, they would take the CPU from the other tests.
+		longest := min(max(time.Since(begin)/8, 250*time.Millisecond), time.Second)
+		time.Sleep(min(max(wait, 8*time.Since(start)), longest))
 	}
 }
 

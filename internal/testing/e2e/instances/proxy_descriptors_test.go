@@ -32,7 +32,8 @@ func TestProxyWithoutDescriptorsReportsNoFailure(t *testing.T) {
 		}
 		defer resp.Body.Close()
 		_, err = io.Copy(io.Discard, resp.Body)
-		if s.Must(err); resp.StatusCode == http.StatusOK {
+		s.Must(err)
+		if resp.StatusCode == http.StatusOK {
 			served++
 		}
 		return resp.StatusCode == http.StatusOK
