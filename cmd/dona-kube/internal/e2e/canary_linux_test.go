@@ -149,6 +149,7 @@ func (s *shop) testCanary() {
 	s.awaitOK(proxyURL)
 	s.startHost(1)
 	defer s.sendTraffic()()
+	s.testReadiness(s.pods[1])
 	s.operate("policy set checkout --hold-new-variants")
 	s.deploy("v2")
 	s.operate("rollout start checkout --canary v2 --stable v1 --gate threshold --steps 50:approve,100 --step 1s")
@@ -174,6 +175,13 @@ func (s *shop) testCanary() {
 	}
 	s.await("traffic to leave v1", func() (bool, any) { return s.idle(s.pods[0]) && s.idle(s.pods[1]), nil })
 	s.Logf("sent %d requests", s.requests.Load())
+}
+
+func (s *shop) testReadiness(p *appPod) {
+	s.setReady(p.Pod, corev1.ConditionFalse)
+	s.await("traffic to leave the unready pod", func() (bool, any) { return s.idle(p), nil })
+	s.setReady(p.Pod, corev1.ConditionTrue)
+	s.await("traffic to return to the pod", func() (bool, any) { return !s.idle(p), nil })
 }
 
 func (s *shop) testSkippedObjects() {

@@ -39,8 +39,10 @@ func TestChecker(t *testing.T) {
 	p.publish(startProxies(t, 6, proxytest.Options{Username: "ada", Password: "planted-password"}), `secretRef: "file:dc"`)
 	systest.Until(t, "readiness", c.ready)
 	p.await(6, "AVAILABLE")
-	systest.Until(t, "reports without a failure", func() bool {
-		return c.positive("observations_reported_total") && c.metric(`checks_total{result="failure"}`) == "0"
+	// The host also checks a proxy itself, so only the checker's own results show that it works.
+	systest.Until(t, "reports of successes, without a failure", func() bool {
+		succeeded := c.positive(`checks_total{result="success"}`) && c.metric(`checks_total{result="failure"}`) == "0"
+		return succeeded && c.positive("observations_reported_total")
 	})
 	if _, metrics := c.get("/metrics"); strings.Contains(metrics+c.Output(), "planted") {
 		t.Error("a secret is in the metrics or the log")
