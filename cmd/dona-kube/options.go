@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/validation"
 
@@ -112,7 +113,7 @@ func (o *options) check() error {
 		return fmt.Errorf("--name %w", err)
 	}
 	switch {
-	case len(validation.IsQualifiedName(o.variantLabel)) > 0:
+	case len(content.IsLabelKey(o.variantLabel)) > 0:
 		return fmt.Errorf("--variant-label must be a label key, got %s", limits.QuoteOrEmpty(o.variantLabel))
 	case o.tokenFile != "" && o.caFile == "":
 		return errors.New("--token-file requires --ca-file, so that the token is sent only to a verified host")

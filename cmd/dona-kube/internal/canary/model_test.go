@@ -91,7 +91,7 @@ func (m *model) workload() workload {
 	w.Annotations, w.savedTemplates = map[string]string{revisionKey: fmt.Sprint(m.revision)}, m.templates
 	w.exposedBy = []*corev1.Service{{Spec: corev1.ServiceSpec{
 		Selector: map[string]string{"app": fmt.Sprint(m.service.label)},
-		Ports:    []corev1.ServicePort{{Protocol: corev1.ProtocolTCP, TargetPort: intstr.FromInt(m.service.port)}},
+		Ports:    []corev1.ServicePort{{Protocol: corev1.ProtocolTCP, TargetPort: intstr.FromInt32(int32(m.service.port))}},
 	}}}
 	for _, s := range m.sets {
 		r := replicaSet{ReplicaSet: new(appsv1.ReplicaSet), record: m.records[s.name()]}
