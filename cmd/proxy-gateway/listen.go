@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/certfile"
-	"github.com/dodona-project/dodona/cmd/internal/socket"
 	"github.com/dodona-project/dodona/cmd/internal/startup"
+	"github.com/dodona-project/dodona/internal/socket"
 )
 
 // door is the address for clients. Nobody listens there until it is opened: a client

@@ -8,7 +8,7 @@ import (
 
 const (
 	// servers are the packages that the CLI's long-running commands start.
-	servers  = `cmd/dona/internal/(agent|demo|poolserve|proxy|register|sidecar|tunnel|ui)(/.+)?`
+	servers  = `cmd/dona/internal/(agent|demo|poolserve|proxy|register|sidecar|ui)(/.+)?`
 	anywhere = `.+`
 )
 

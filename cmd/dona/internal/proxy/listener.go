@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/dodona-project/dodona/cmd/internal/socket"
 	"github.com/dodona-project/dodona/internal/client/mtls"
+	"github.com/dodona-project/dodona/internal/socket"
 )
 
 // acceptPause is the wait after a failed accept, such as for lack of file descriptors.

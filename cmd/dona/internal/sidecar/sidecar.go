@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/proxy"
-	"github.com/dodona-project/dodona/cmd/dona/internal/tunnel"
 	"github.com/dodona-project/dodona/internal/client"
 	"github.com/dodona-project/dodona/internal/client/mtls"
+	"github.com/dodona-project/dodona/internal/tunnel"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 

@@ -20,8 +20,8 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/dodona-project/dodona/cmd/internal/socket"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
+	"github.com/dodona-project/dodona/internal/socket"
 	"github.com/dodona-project/dodona/internal/testing/proxytest"
 	"github.com/dodona-project/dodona/internal/testing/systest"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"

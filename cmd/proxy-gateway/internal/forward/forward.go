@@ -27,12 +27,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/dodona-project/dodona/cmd/internal/socket"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/accesslog"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/outlier"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/pace"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/wait"
 	"github.com/dodona-project/dodona/internal/process/backoff"
+	"github.com/dodona-project/dodona/internal/socket"
 	"github.com/dodona-project/dodona/sdk/worker"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 	"github.com/dodona-project/dodona/sdk/worker/upstream"

@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dodona-project/dodona/cmd/internal/socket"
 	"github.com/dodona-project/dodona/cmd/internal/wire"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/accesslog"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
+	"github.com/dodona-project/dodona/internal/socket"
 	"github.com/dodona-project/dodona/internal/testing/proxytest"
 	"github.com/dodona-project/dodona/sdk/worker/target"
 )

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/dodona-project/dodona/cmd/internal/socket"
+	"github.com/dodona-project/dodona/internal/socket"
 )
 
 // A short read stops at urgent data and before EOF, and no further event follows for either.

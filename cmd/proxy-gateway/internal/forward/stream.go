@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/dodona-project/dodona/cmd/internal/socket"
 	"github.com/dodona-project/dodona/cmd/internal/wire"
+	"github.com/dodona-project/dodona/internal/socket"
 	"github.com/dodona-project/dodona/sdk/worker/upstream"
 )
 

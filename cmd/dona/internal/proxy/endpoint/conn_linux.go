@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/dodona-project/dodona/cmd/internal/socket"
 	"github.com/dodona-project/dodona/internal/client/hop"
+	"github.com/dodona-project/dodona/internal/socket"
 )
 
 const connectTimeout = 5 * time.Second

@@ -3,8 +3,8 @@ package endpoint
 import (
 	"net"
 
-	"github.com/dodona-project/dodona/cmd/internal/socket"
 	"github.com/dodona-project/dodona/internal/client/hop"
+	"github.com/dodona-project/dodona/internal/socket"
 )
 
 var _ hop.HTTP2Sockets = (*transport)(nil)

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/dodona-project/dodona/cmd/internal/socket"
+	"github.com/dodona-project/dodona/internal/socket"
 )
 
 // acceptPause is the wait after a failed accept, such as for lack of file descriptors.

@@ -6,7 +6,7 @@ import (
 	"net"
 	"sync"
 
-	"github.com/dodona-project/dodona/cmd/internal/socket"
+	"github.com/dodona-project/dodona/internal/socket"
 )
 
 const (
