@@ -1597,7 +1597,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{78, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{80, 0}
 }
 
 type ShapeObservation_Result int32
@@ -1649,7 +1649,7 @@ func (x ShapeObservation_Result) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ShapeObservation_Result.Descriptor instead.
 func (ShapeObservation_Result) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{106, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{108, 0}
 }
 
 // Why a run has no results.
@@ -1711,7 +1711,7 @@ func (x TestRun_Problem) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TestRun_Problem.Descriptor instead.
 func (TestRun_Problem) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{108, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{110, 0}
 }
 
 type TestCase_Outcome int32
@@ -1763,7 +1763,7 @@ func (x TestCase_Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TestCase_Outcome.Descriptor instead.
 func (TestCase_Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{109, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{111, 0}
 }
 
 type Empty struct {
@@ -1858,9 +1858,14 @@ type EndpointHeartbeat struct {
 	// that still have such a connection. Sorted, and at most 32.
 	PlaintextCallers []string `protobuf:"bytes,29,rep,name=plaintext_callers,json=plaintextCallers,proto3" json:"plaintext_callers,omitempty"`
 	// The endpoint can run its release's tests; see ReleaseTests. Fixed by the first message.
-	HasTests      bool `protobuf:"varint,30,opt,name=has_tests,json=hasTests,proto3" json:"has_tests,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	HasTests bool `protobuf:"varint,30,opt,name=has_tests,json=hasTests,proto3" json:"has_tests,omitempty"`
+	// With tcp: the endpoint never becomes the first primary. Fixed by the first message.
+	Replica bool `protobuf:"varint,31,opt,name=replica,proto3" json:"replica,omitempty"`
+	// With tcp and mtls: the primaries that its port enforces. Unless it is one of them, it has closed
+	// its callers' sessions, and would refuse them after a restart.
+	AppliedPrimaries *PrimaryAssignment `protobuf:"bytes,32,opt,name=applied_primaries,json=appliedPrimaries,proto3" json:"applied_primaries,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *EndpointHeartbeat) Reset() {
@@ -2101,6 +2106,20 @@ func (x *EndpointHeartbeat) GetHasTests() bool {
 		return x.HasTests
 	}
 	return false
+}
+
+func (x *EndpointHeartbeat) GetReplica() bool {
+	if x != nil {
+		return x.Replica
+	}
+	return false
+}
+
+func (x *EndpointHeartbeat) GetAppliedPrimaries() *PrimaryAssignment {
+	if x != nil {
+		return x.AppliedPrimaries
+	}
+	return nil
 }
 
 // The uncaught errors that an application has printed since it was started.
@@ -2770,10 +2789,12 @@ func (x *ConfigSnapshot) GetConnection() *ConnectionRules {
 type ConnectionRules struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	MtlsRequired bool                   `protobuf:"varint,1,opt,name=mtls_required,json=mtlsRequired,proto3" json:"mtls_required,omitempty"` // a caller that cannot use mTLS sends nothing
-	Tcp          bool                   `protobuf:"varint,2,opt,name=tcp,proto3" json:"tcp,omitempty"`                                       // a TCP service: the snapshot has at most one endpoint that gets connections
+	Tcp          bool                   `protobuf:"varint,2,opt,name=tcp,proto3" json:"tcp,omitempty"`                                       // a TCP service: unless it is balanced, the snapshot has at most one endpoint
 	// With tcp: the ID of that endpoint, also while it is absent. If it is set, callers close their
 	// connections to any other endpoint.
 	Primary       string `protobuf:"bytes,3,opt,name=primary,proto3" json:"primary,omitempty"`
+	Balanced      bool   `protobuf:"varint,4,opt,name=balanced,proto3" json:"balanced,omitempty"`                             // with tcp: there is no primary, and connections are spread over the endpoints
+	PrimaryEpoch  uint64 `protobuf:"varint,5,opt,name=primary_epoch,json=primaryEpoch,proto3" json:"primary_epoch,omitempty"` // with tcp: see PrimaryAssignment.epoch
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2827,6 +2848,20 @@ func (x *ConnectionRules) GetPrimary() string {
 		return x.Primary
 	}
 	return ""
+}
+
+func (x *ConnectionRules) GetBalanced() bool {
+	if x != nil {
+		return x.Balanced
+	}
+	return false
+}
+
+func (x *ConnectionRules) GetPrimaryEpoch() uint64 {
+	if x != nil {
+		return x.PrimaryEpoch
+	}
+	return 0
 }
 
 // The boundary that a snapshot was made for. The snapshot already has only the endpoints inside
@@ -8687,9 +8722,11 @@ type SetServicePolicyRequest struct {
 	Primary string `protobuf:"bytes,16,opt,name=primary,proto3" json:"primary,omitempty"`
 	// With primary: change it only for the callers in this region's boundary or, if the region is in
 	// none, for the callers outside every boundary.
-	PrimaryFor    string `protobuf:"bytes,17,opt,name=primary_for,json=primaryFor,proto3" json:"primary_for,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	PrimaryFor string `protobuf:"bytes,17,opt,name=primary_for,json=primaryFor,proto3" json:"primary_for,omitempty"`
+	// Whether the primary of a TCP service is the one endpoint that passes its probe; requires the admin role.
+	PrimaryByProbe *bool `protobuf:"varint,18,opt,name=primary_by_probe,json=primaryByProbe,proto3,oneof" json:"primary_by_probe,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SetServicePolicyRequest) Reset() {
@@ -8839,6 +8876,13 @@ func (x *SetServicePolicyRequest) GetPrimaryFor() string {
 		return x.PrimaryFor
 	}
 	return ""
+}
+
+func (x *SetServicePolicyRequest) GetPrimaryByProbe() bool {
+	if x != nil && x.PrimaryByProbe != nil {
+		return *x.PrimaryByProbe
+	}
+	return false
 }
 
 type GetStatusRequest struct {
@@ -9095,6 +9139,9 @@ type ConnectionStatus struct {
 	Tcp              bool              `protobuf:"varint,6,opt,name=tcp,proto3" json:"tcp,omitempty"`
 	Primaries        []*Primary        `protobuf:"bytes,7,rep,name=primaries,proto3" json:"primaries,omitempty"`                                       // with tcp
 	WaitingEndpoints []string          `protobuf:"bytes,8,rep,name=waiting_endpoints,json=waitingEndpoints,proto3" json:"waiting_endpoints,omitempty"` // with tcp: the IDs of the endpoints in config that are no caller's primary
+	Replicas         []string          `protobuf:"bytes,9,rep,name=replicas,proto3" json:"replicas,omitempty"`                                         // with tcp: the IDs of the endpoints that are registered as replicas
+	Balanced         bool              `protobuf:"varint,10,opt,name=balanced,proto3" json:"balanced,omitempty"`                                       // with tcp: there is no primary, and connections are spread over the endpoints
+	LastSwitch       *PrimarySwitch    `protobuf:"bytes,11,opt,name=last_switch,json=lastSwitch,proto3" json:"last_switch,omitempty"`                  // with tcp; absent if no primary has been replaced
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -9185,6 +9232,175 @@ func (x *ConnectionStatus) GetWaitingEndpoints() []string {
 	return nil
 }
 
+func (x *ConnectionStatus) GetReplicas() []string {
+	if x != nil {
+		return x.Replicas
+	}
+	return nil
+}
+
+func (x *ConnectionStatus) GetBalanced() bool {
+	if x != nil {
+		return x.Balanced
+	}
+	return false
+}
+
+func (x *ConnectionStatus) GetLastSwitch() *PrimarySwitch {
+	if x != nil {
+		return x.LastSwitch
+	}
+	return nil
+}
+
+// Who has yet to confirm the latest switch of a TCP service's primary.
+type PrimarySwitch struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Epoch  uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`  // see PrimaryAssignment.epoch
+	Former []string               `protobuf:"bytes,2,rep,name=former,proto3" json:"former,omitempty"` // the IDs of the endpoints that it took callers from
+	// Those among them that have not confirmed that they refuse these callers. Empty = it is fenced.
+	Unfenced []*UnfencedEndpoint `protobuf:"bytes,3,rep,name=unfenced,proto3" json:"unfenced,omitempty"`
+	// The IDs of the new primaries that enforce the switch, but do not accept sessions yet.
+	PendingPrimaries []string `protobuf:"bytes,4,rep,name=pending_primaries,json=pendingPrimaries,proto3" json:"pending_primaries,omitempty"`
+	// With unfenced: the connected or missing callers that may still use a former primary; at most 32.
+	UnconfirmedCallers     []string `protobuf:"bytes,5,rep,name=unconfirmed_callers,json=unconfirmedCallers,proto3" json:"unconfirmed_callers,omitempty"`
+	MoreUnconfirmedCallers uint32   `protobuf:"varint,6,opt,name=more_unconfirmed_callers,json=moreUnconfirmedCallers,proto3" json:"more_unconfirmed_callers,omitempty"`
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
+}
+
+func (x *PrimarySwitch) Reset() {
+	*x = PrimarySwitch{}
+	mi := &file_dona_v1_control_proto_msgTypes[71]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PrimarySwitch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PrimarySwitch) ProtoMessage() {}
+
+func (x *PrimarySwitch) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[71]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PrimarySwitch.ProtoReflect.Descriptor instead.
+func (*PrimarySwitch) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
+}
+
+func (x *PrimarySwitch) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *PrimarySwitch) GetFormer() []string {
+	if x != nil {
+		return x.Former
+	}
+	return nil
+}
+
+func (x *PrimarySwitch) GetUnfenced() []*UnfencedEndpoint {
+	if x != nil {
+		return x.Unfenced
+	}
+	return nil
+}
+
+func (x *PrimarySwitch) GetPendingPrimaries() []string {
+	if x != nil {
+		return x.PendingPrimaries
+	}
+	return nil
+}
+
+func (x *PrimarySwitch) GetUnconfirmedCallers() []string {
+	if x != nil {
+		return x.UnconfirmedCallers
+	}
+	return nil
+}
+
+func (x *PrimarySwitch) GetMoreUnconfirmedCallers() uint32 {
+	if x != nil {
+		return x.MoreUnconfirmedCallers
+	}
+	return 0
+}
+
+type UnfencedEndpoint struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	MayConfirm    bool                   `protobuf:"varint,3,opt,name=may_confirm,json=mayConfirm,proto3" json:"may_confirm,omitempty"` // it is registered with a port that enforces switches
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnfencedEndpoint) Reset() {
+	*x = UnfencedEndpoint{}
+	mi := &file_dona_v1_control_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnfencedEndpoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnfencedEndpoint) ProtoMessage() {}
+
+func (x *UnfencedEndpoint) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnfencedEndpoint.ProtoReflect.Descriptor instead.
+func (*UnfencedEndpoint) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
+}
+
+func (x *UnfencedEndpoint) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *UnfencedEndpoint) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *UnfencedEndpoint) GetMayConfirm() bool {
+	if x != nil {
+		return x.MayConfirm
+	}
+	return false
+}
+
 type PlaintextCaller struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Address        string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`                                          // IP
@@ -9196,7 +9412,7 @@ type PlaintextCaller struct {
 
 func (x *PlaintextCaller) Reset() {
 	*x = PlaintextCaller{}
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9208,7 +9424,7 @@ func (x *PlaintextCaller) String() string {
 func (*PlaintextCaller) ProtoMessage() {}
 
 func (x *PlaintextCaller) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9221,7 +9437,7 @@ func (x *PlaintextCaller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaintextCaller.ProtoReflect.Descriptor instead.
 func (*PlaintextCaller) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *PlaintextCaller) GetAddress() string {
@@ -9257,7 +9473,7 @@ type Primary struct {
 
 func (x *Primary) Reset() {
 	*x = Primary{}
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9269,7 +9485,7 @@ func (x *Primary) String() string {
 func (*Primary) ProtoMessage() {}
 
 func (x *Primary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9282,7 +9498,7 @@ func (x *Primary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Primary.ProtoReflect.Descriptor instead.
 func (*Primary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Primary) GetBoundary() string {
@@ -9323,7 +9539,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9335,7 +9551,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9348,7 +9564,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ServiceHealth) GetSummary() string {
@@ -9422,7 +9638,7 @@ type Outage struct {
 
 func (x *Outage) Reset() {
 	*x = Outage{}
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9434,7 +9650,7 @@ func (x *Outage) String() string {
 func (*Outage) ProtoMessage() {}
 
 func (x *Outage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9447,7 +9663,7 @@ func (x *Outage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outage.ProtoReflect.Descriptor instead.
 func (*Outage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Outage) GetSinceUnix() int64 {
@@ -9507,7 +9723,7 @@ type CallerStatus struct {
 
 func (x *CallerStatus) Reset() {
 	*x = CallerStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9519,7 +9735,7 @@ func (x *CallerStatus) String() string {
 func (*CallerStatus) ProtoMessage() {}
 
 func (x *CallerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9532,7 +9748,7 @@ func (x *CallerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerStatus.ProtoReflect.Descriptor instead.
 func (*CallerStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *CallerStatus) GetId() string {
@@ -9596,7 +9812,7 @@ type EndpointError struct {
 
 func (x *EndpointError) Reset() {
 	*x = EndpointError{}
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9608,7 +9824,7 @@ func (x *EndpointError) String() string {
 func (*EndpointError) ProtoMessage() {}
 
 func (x *EndpointError) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9621,7 +9837,7 @@ func (x *EndpointError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointError.ProtoReflect.Descriptor instead.
 func (*EndpointError) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *EndpointError) GetEndpointId() string {
@@ -9664,7 +9880,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9676,7 +9892,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9689,7 +9905,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -9731,7 +9947,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9743,7 +9959,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9756,7 +9972,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -9843,13 +10059,14 @@ type ServicePolicy struct {
 	UpstreamTimeoutMs  uint32                 `protobuf:"varint,10,opt,name=upstream_timeout_ms,json=upstreamTimeoutMs,proto3" json:"upstream_timeout_ms,omitempty"` // how long dona proxy waits for an endpoint; 0 = the proxy's default
 	CrossBoundary      bool                   `protobuf:"varint,11,opt,name=cross_boundary,json=crossBoundary,proto3" json:"cross_boundary,omitempty"`               // callers inside a boundary may use endpoints outside it
 	Plaintext          *bool                  `protobuf:"varint,12,opt,name=plaintext,proto3,oneof" json:"plaintext,omitempty"`                                      // whether the service accepts plaintext; absent until it has mTLS or an admin sets it
+	PrimaryByProbe     bool                   `protobuf:"varint,13,opt,name=primary_by_probe,json=primaryByProbe,proto3" json:"primary_by_probe,omitempty"`          // the primary of a TCP service is the one endpoint that passes its probe
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9861,7 +10078,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9874,7 +10091,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -9961,6 +10178,13 @@ func (x *ServicePolicy) GetPlaintext() bool {
 	return false
 }
 
+func (x *ServicePolicy) GetPrimaryByProbe() bool {
+	if x != nil {
+		return x.PrimaryByProbe
+	}
+	return false
+}
+
 type ExposureCount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Flag          string                 `protobuf:"bytes,1,opt,name=flag,proto3" json:"flag,omitempty"`
@@ -9974,7 +10198,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9986,7 +10210,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9999,7 +10223,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -10050,7 +10274,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10062,7 +10286,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10075,7 +10299,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -10125,7 +10349,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10137,7 +10361,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10150,7 +10374,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Ingress) GetService() string {
@@ -10191,7 +10415,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10203,7 +10427,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10216,7 +10440,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -10242,7 +10466,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10254,7 +10478,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10267,7 +10491,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -10288,7 +10512,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10300,7 +10524,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10313,7 +10537,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *SharedService) GetService() string {
@@ -10346,7 +10570,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10358,7 +10582,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10371,7 +10595,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -10390,7 +10614,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10402,7 +10626,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10415,7 +10639,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -10434,7 +10658,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10446,7 +10670,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10459,7 +10683,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -10478,7 +10702,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10490,7 +10714,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10503,7 +10727,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -10523,7 +10747,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10535,7 +10759,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10548,7 +10772,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -10575,7 +10799,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10587,7 +10811,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10600,7 +10824,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -10627,7 +10851,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10639,7 +10863,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10652,7 +10876,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -10677,7 +10901,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10689,7 +10913,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10702,7 +10926,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
 }
 
 type ListServicesReply struct {
@@ -10714,7 +10938,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10726,7 +10950,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10739,7 +10963,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -10765,7 +10989,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10777,7 +11001,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10790,7 +11014,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -10865,7 +11089,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10877,7 +11101,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10890,7 +11114,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -10974,7 +11198,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_dona_v1_control_proto_msgTypes[97]
+	mi := &file_dona_v1_control_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10986,7 +11210,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[97]
+	mi := &file_dona_v1_control_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10999,7 +11223,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{97}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Comparison) GetAll() *ComparedTraffic {
@@ -11151,7 +11375,7 @@ type SuspectedRoute struct {
 
 func (x *SuspectedRoute) Reset() {
 	*x = SuspectedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[98]
+	mi := &file_dona_v1_control_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11163,7 +11387,7 @@ func (x *SuspectedRoute) String() string {
 func (*SuspectedRoute) ProtoMessage() {}
 
 func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[98]
+	mi := &file_dona_v1_control_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11176,7 +11400,7 @@ func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuspectedRoute.ProtoReflect.Descriptor instead.
 func (*SuspectedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{98}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *SuspectedRoute) GetRoute() string {
@@ -11290,7 +11514,7 @@ type FailedRoute struct {
 
 func (x *FailedRoute) Reset() {
 	*x = FailedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[99]
+	mi := &file_dona_v1_control_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11302,7 +11526,7 @@ func (x *FailedRoute) String() string {
 func (*FailedRoute) ProtoMessage() {}
 
 func (x *FailedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[99]
+	mi := &file_dona_v1_control_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11315,7 +11539,7 @@ func (x *FailedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedRoute.ProtoReflect.Descriptor instead.
 func (*FailedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{99}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *FailedRoute) GetRoute() string {
@@ -11445,7 +11669,7 @@ type ComparedTraffic struct {
 
 func (x *ComparedTraffic) Reset() {
 	*x = ComparedTraffic{}
-	mi := &file_dona_v1_control_proto_msgTypes[100]
+	mi := &file_dona_v1_control_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11457,7 +11681,7 @@ func (x *ComparedTraffic) String() string {
 func (*ComparedTraffic) ProtoMessage() {}
 
 func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[100]
+	mi := &file_dona_v1_control_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11470,7 +11694,7 @@ func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedTraffic.ProtoReflect.Descriptor instead.
 func (*ComparedTraffic) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{100}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ComparedTraffic) GetRoute() string {
@@ -11514,7 +11738,7 @@ type ComparedPeriod struct {
 
 func (x *ComparedPeriod) Reset() {
 	*x = ComparedPeriod{}
-	mi := &file_dona_v1_control_proto_msgTypes[101]
+	mi := &file_dona_v1_control_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11526,7 +11750,7 @@ func (x *ComparedPeriod) String() string {
 func (*ComparedPeriod) ProtoMessage() {}
 
 func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[101]
+	mi := &file_dona_v1_control_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11539,7 +11763,7 @@ func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedPeriod.ProtoReflect.Descriptor instead.
 func (*ComparedPeriod) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{101}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ComparedPeriod) GetBasisPoints() uint32 {
@@ -11591,7 +11815,7 @@ type Cohort struct {
 
 func (x *Cohort) Reset() {
 	*x = Cohort{}
-	mi := &file_dona_v1_control_proto_msgTypes[102]
+	mi := &file_dona_v1_control_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11603,7 +11827,7 @@ func (x *Cohort) String() string {
 func (*Cohort) ProtoMessage() {}
 
 func (x *Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[102]
+	mi := &file_dona_v1_control_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11616,7 +11840,7 @@ func (x *Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cohort.ProtoReflect.Descriptor instead.
 func (*Cohort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{102}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Cohort) GetRequests() uint64 {
@@ -11700,7 +11924,7 @@ type SymptomCount struct {
 
 func (x *SymptomCount) Reset() {
 	*x = SymptomCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[103]
+	mi := &file_dona_v1_control_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11712,7 +11936,7 @@ func (x *SymptomCount) String() string {
 func (*SymptomCount) ProtoMessage() {}
 
 func (x *SymptomCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[103]
+	mi := &file_dona_v1_control_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11725,7 +11949,7 @@ func (x *SymptomCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymptomCount.ProtoReflect.Descriptor instead.
 func (*SymptomCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{103}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *SymptomCount) GetSymptom() string {
@@ -11841,7 +12065,7 @@ type CallSample struct {
 
 func (x *CallSample) Reset() {
 	*x = CallSample{}
-	mi := &file_dona_v1_control_proto_msgTypes[104]
+	mi := &file_dona_v1_control_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11853,7 +12077,7 @@ func (x *CallSample) String() string {
 func (*CallSample) ProtoMessage() {}
 
 func (x *CallSample) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[104]
+	mi := &file_dona_v1_control_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11866,7 +12090,7 @@ func (x *CallSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallSample.ProtoReflect.Descriptor instead.
 func (*CallSample) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{104}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *CallSample) GetBasisPoints() uint32 {
@@ -12100,7 +12324,7 @@ type ShapeChange struct {
 
 func (x *ShapeChange) Reset() {
 	*x = ShapeChange{}
-	mi := &file_dona_v1_control_proto_msgTypes[105]
+	mi := &file_dona_v1_control_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12112,7 +12336,7 @@ func (x *ShapeChange) String() string {
 func (*ShapeChange) ProtoMessage() {}
 
 func (x *ShapeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[105]
+	mi := &file_dona_v1_control_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12125,7 +12349,7 @@ func (x *ShapeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeChange.ProtoReflect.Descriptor instead.
 func (*ShapeChange) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{105}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ShapeChange) GetField() string {
@@ -12163,7 +12387,7 @@ type ShapeObservation struct {
 
 func (x *ShapeObservation) Reset() {
 	*x = ShapeObservation{}
-	mi := &file_dona_v1_control_proto_msgTypes[106]
+	mi := &file_dona_v1_control_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12175,7 +12399,7 @@ func (x *ShapeObservation) String() string {
 func (*ShapeObservation) ProtoMessage() {}
 
 func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[106]
+	mi := &file_dona_v1_control_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12188,7 +12412,7 @@ func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeObservation.ProtoReflect.Descriptor instead.
 func (*ShapeObservation) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{106}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ShapeObservation) GetId() uint32 {
@@ -12244,7 +12468,7 @@ type TestResults struct {
 
 func (x *TestResults) Reset() {
 	*x = TestResults{}
-	mi := &file_dona_v1_control_proto_msgTypes[107]
+	mi := &file_dona_v1_control_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12256,7 +12480,7 @@ func (x *TestResults) String() string {
 func (*TestResults) ProtoMessage() {}
 
 func (x *TestResults) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[107]
+	mi := &file_dona_v1_control_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12269,7 +12493,7 @@ func (x *TestResults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestResults.ProtoReflect.Descriptor instead.
 func (*TestResults) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{107}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *TestResults) GetRuns() []*TestRun {
@@ -12313,7 +12537,7 @@ type TestRun struct {
 
 func (x *TestRun) Reset() {
 	*x = TestRun{}
-	mi := &file_dona_v1_control_proto_msgTypes[108]
+	mi := &file_dona_v1_control_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12325,7 +12549,7 @@ func (x *TestRun) String() string {
 func (*TestRun) ProtoMessage() {}
 
 func (x *TestRun) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[108]
+	mi := &file_dona_v1_control_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12338,7 +12562,7 @@ func (x *TestRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestRun.ProtoReflect.Descriptor instead.
 func (*TestRun) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{108}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *TestRun) GetProblem() TestRun_Problem {
@@ -12380,7 +12604,7 @@ type TestCase struct {
 
 func (x *TestCase) Reset() {
 	*x = TestCase{}
-	mi := &file_dona_v1_control_proto_msgTypes[109]
+	mi := &file_dona_v1_control_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12392,7 +12616,7 @@ func (x *TestCase) String() string {
 func (*TestCase) ProtoMessage() {}
 
 func (x *TestCase) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[109]
+	mi := &file_dona_v1_control_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12405,7 +12629,7 @@ func (x *TestCase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestCase.ProtoReflect.Descriptor instead.
 func (*TestCase) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{109}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *TestCase) GetSuite() string {
@@ -12452,7 +12676,7 @@ type TestSummary struct {
 
 func (x *TestSummary) Reset() {
 	*x = TestSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[110]
+	mi := &file_dona_v1_control_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12464,7 +12688,7 @@ func (x *TestSummary) String() string {
 func (*TestSummary) ProtoMessage() {}
 
 func (x *TestSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[110]
+	mi := &file_dona_v1_control_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12477,7 +12701,7 @@ func (x *TestSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestSummary.ProtoReflect.Descriptor instead.
 func (*TestSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{110}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *TestSummary) GetPassed() uint32 {
@@ -12581,7 +12805,7 @@ type TrafficSplit_Boundary struct {
 
 func (x *TrafficSplit_Boundary) Reset() {
 	*x = TrafficSplit_Boundary{}
-	mi := &file_dona_v1_control_proto_msgTypes[113]
+	mi := &file_dona_v1_control_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12593,7 +12817,7 @@ func (x *TrafficSplit_Boundary) String() string {
 func (*TrafficSplit_Boundary) ProtoMessage() {}
 
 func (x *TrafficSplit_Boundary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[113]
+	mi := &file_dona_v1_control_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12634,7 +12858,7 @@ type ReleaseSummary_Evidence struct {
 
 func (x *ReleaseSummary_Evidence) Reset() {
 	*x = ReleaseSummary_Evidence{}
-	mi := &file_dona_v1_control_proto_msgTypes[114]
+	mi := &file_dona_v1_control_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12646,7 +12870,7 @@ func (x *ReleaseSummary_Evidence) String() string {
 func (*ReleaseSummary_Evidence) ProtoMessage() {}
 
 func (x *ReleaseSummary_Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[114]
+	mi := &file_dona_v1_control_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12696,7 +12920,7 @@ type ReleaseSummary_Action struct {
 
 func (x *ReleaseSummary_Action) Reset() {
 	*x = ReleaseSummary_Action{}
-	mi := &file_dona_v1_control_proto_msgTypes[115]
+	mi := &file_dona_v1_control_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12708,7 +12932,7 @@ func (x *ReleaseSummary_Action) String() string {
 func (*ReleaseSummary_Action) ProtoMessage() {}
 
 func (x *ReleaseSummary_Action) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[115]
+	mi := &file_dona_v1_control_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12763,8 +12987,8 @@ var File_dona_v1_control_proto protoreflect.FileDescriptor
 
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
-	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a google/protobuf/field_mask.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
-	"\x05Empty\"\x9c\b\n" +
+	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a\x15dona/v1/sharing.proto\x1a google/protobuf/field_mask.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
+	"\x05Empty\"\xff\b\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
@@ -12799,7 +13023,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x03tcp\x18\x1b \x01(\bR\x03tcp\x12'\n" +
 	"\x0fexposed_address\x18\x1c \x01(\tR\x0eexposedAddress\x12+\n" +
 	"\x11plaintext_callers\x18\x1d \x03(\tR\x10plaintextCallers\x12\x1b\n" +
-	"\thas_tests\x18\x1e \x01(\bR\bhasTests\x1a9\n" +
+	"\thas_tests\x18\x1e \x01(\bR\bhasTests\x12\x18\n" +
+	"\areplica\x18\x1f \x01(\bR\areplica\x12G\n" +
+	"\x11applied_primaries\x18  \x01(\v2\x1a.dona.v1.PrimaryAssignmentR\x10appliedPrimaries\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -12886,11 +13112,13 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0fSECTION_WEIGHTS\x10\x01\x12\x15\n" +
 	"\x11SECTION_RESIDENCY\x10\x02\x12\x10\n" +
 	"\fSECTION_PLAN\x10\x03\x12 \n" +
-	"\x1cSECTION_QUARANTINED_VARIANTS\x10\x04\"b\n" +
+	"\x1cSECTION_QUARANTINED_VARIANTS\x10\x04\"\xa3\x01\n" +
 	"\x0fConnectionRules\x12#\n" +
 	"\rmtls_required\x18\x01 \x01(\bR\fmtlsRequired\x12\x10\n" +
 	"\x03tcp\x18\x02 \x01(\bR\x03tcp\x12\x18\n" +
-	"\aprimary\x18\x03 \x01(\tR\aprimary\"\xd5\x01\n" +
+	"\aprimary\x18\x03 \x01(\tR\aprimary\x12\x1a\n" +
+	"\bbalanced\x18\x04 \x01(\bR\bbalanced\x12#\n" +
+	"\rprimary_epoch\x18\x05 \x01(\x04R\fprimaryEpoch\"\xd5\x01\n" +
 	"\n" +
 	"Boundaries\x12\x16\n" +
 	"\x06caller\x18\x01 \x01(\tR\x06caller\x12>\n" +
@@ -13680,7 +13908,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
 	"\tconsumers\x18\x02 \x03(\tR\tconsumers\x12'\n" +
 	"\x0fallowed_regions\x18\x03 \x03(\tR\x0eallowedRegions\x12\x16\n" +
-	"\x06delete\x18\x04 \x01(\bR\x06delete\"\xc1\x06\n" +
+	"\x06delete\x18\x04 \x01(\bR\x06delete\"\x85\a\n" +
 	"\x17SetServicePolicyRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x126\n" +
 	"\tresidency\x18\x02 \x01(\v2\x18.dona.v1.ResidencyPolicyR\tresidency\x12\x1a\n" +
@@ -13701,14 +13929,16 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\tplaintext\x18\x0f \x01(\bH\x05R\tplaintext\x88\x01\x01\x12\x18\n" +
 	"\aprimary\x18\x10 \x01(\tR\aprimary\x12\x1f\n" +
 	"\vprimary_for\x18\x11 \x01(\tR\n" +
-	"primaryForB\x14\n" +
+	"primaryFor\x12-\n" +
+	"\x10primary_by_probe\x18\x12 \x01(\bH\x06R\x0eprimaryByProbe\x88\x01\x01B\x14\n" +
 	"\x12_hold_new_variantsB\x12\n" +
 	"\x10_audit_per_batchB\x0e\n" +
 	"\f_last_resortB\x16\n" +
 	"\x14_upstream_timeout_msB\x11\n" +
 	"\x0f_cross_boundaryB\f\n" +
 	"\n" +
-	"_plaintext\",\n" +
+	"_plaintextB\x13\n" +
+	"\x11_primary_by_probe\",\n" +
 	"\x10GetStatusRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\"\x99\b\n" +
 	"\vStatusReply\x12/\n" +
@@ -13736,7 +13966,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\atraffic\x18\x14 \x01(\v2\x15.dona.v1.TrafficSplitR\atraffic\x1a@\n" +
 	"\x12VariantImagesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x90\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x81\x05\n" +
 	"\x10ConnectionStatus\x12-\n" +
 	"\x12plaintext_accepted\x18\x01 \x01(\bR\x11plaintextAccepted\x12E\n" +
 	"\x11plaintext_callers\x18\x02 \x03(\v2\x18.dona.v1.PlaintextCallerR\x10plaintextCallers\x124\n" +
@@ -13745,10 +13975,27 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x11exposed_addresses\x18\x05 \x03(\v2/.dona.v1.ConnectionStatus.ExposedAddressesEntryR\x10exposedAddresses\x12\x10\n" +
 	"\x03tcp\x18\x06 \x01(\bR\x03tcp\x12.\n" +
 	"\tprimaries\x18\a \x03(\v2\x10.dona.v1.PrimaryR\tprimaries\x12+\n" +
-	"\x11waiting_endpoints\x18\b \x03(\tR\x10waitingEndpoints\x1aC\n" +
+	"\x11waiting_endpoints\x18\b \x03(\tR\x10waitingEndpoints\x12\x1a\n" +
+	"\breplicas\x18\t \x03(\tR\breplicas\x12\x1a\n" +
+	"\bbalanced\x18\n" +
+	" \x01(\bR\bbalanced\x127\n" +
+	"\vlast_switch\x18\v \x01(\v2\x16.dona.v1.PrimarySwitchR\n" +
+	"lastSwitch\x1aC\n" +
 	"\x15ExposedAddressesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"r\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8c\x02\n" +
+	"\rPrimarySwitch\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x16\n" +
+	"\x06former\x18\x02 \x03(\tR\x06former\x125\n" +
+	"\bunfenced\x18\x03 \x03(\v2\x19.dona.v1.UnfencedEndpointR\bunfenced\x12+\n" +
+	"\x11pending_primaries\x18\x04 \x03(\tR\x10pendingPrimaries\x12/\n" +
+	"\x13unconfirmed_callers\x18\x05 \x03(\tR\x12unconfirmedCallers\x128\n" +
+	"\x18more_unconfirmed_callers\x18\x06 \x01(\rR\x16moreUnconfirmedCallers\"[\n" +
+	"\x10UnfencedEndpoint\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1f\n" +
+	"\vmay_confirm\x18\x03 \x01(\bR\n" +
+	"mayConfirm\"r\n" +
 	"\x0fPlaintextCaller\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12)\n" +
 	"\x11last_seen_unix_ms\x18\x02 \x01(\x03R\x0elastSeenUnixMs\x12\x1a\n" +
@@ -13814,7 +14061,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fSTATE_AVAILABLE\x10\x01\x12\x11\n" +
 	"\rSTATE_SUSPECT\x10\x02\x12\x13\n" +
-	"\x0fSTATE_UNHEALTHY\x10\x03\"\xa3\x04\n" +
+	"\x0fSTATE_UNHEALTHY\x10\x03\"\xcd\x04\n" +
 	"\rServicePolicy\x126\n" +
 	"\tresidency\x18\x01 \x01(\v2\x18.dona.v1.ResidencyPolicyR\tresidency\x12\x1a\n" +
 	"\bstrategy\x18\x02 \x01(\tR\bstrategy\x12@\n" +
@@ -13828,7 +14075,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x13upstream_timeout_ms\x18\n" +
 	" \x01(\rR\x11upstreamTimeoutMs\x12%\n" +
 	"\x0ecross_boundary\x18\v \x01(\bR\rcrossBoundary\x12!\n" +
-	"\tplaintext\x18\f \x01(\bH\x00R\tplaintext\x88\x01\x01B\f\n" +
+	"\tplaintext\x18\f \x01(\bH\x00R\tplaintext\x88\x01\x01\x12(\n" +
+	"\x10primary_by_probe\x18\r \x01(\bR\x0eprimaryByProbeB\f\n" +
 	"\n" +
 	"_plaintext\"\xa3\x01\n" +
 	"\rExposureCount\x12\x12\n" +
@@ -14157,7 +14405,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 28)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 122)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 124)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -14258,274 +14506,280 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(*GetStatusRequest)(nil),             // 96: dona.v1.GetStatusRequest
 	(*StatusReply)(nil),                  // 97: dona.v1.StatusReply
 	(*ConnectionStatus)(nil),             // 98: dona.v1.ConnectionStatus
-	(*PlaintextCaller)(nil),              // 99: dona.v1.PlaintextCaller
-	(*Primary)(nil),                      // 100: dona.v1.Primary
-	(*ServiceHealth)(nil),                // 101: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 102: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 103: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 104: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 105: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 106: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 107: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 108: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 109: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 110: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 111: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 112: dona.v1.IngressRules
-	(*SharedService)(nil),                // 113: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 114: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 115: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 116: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 117: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 118: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 119: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 120: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 121: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 122: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 123: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 124: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 125: dona.v1.Comparison
-	(*SuspectedRoute)(nil),               // 126: dona.v1.SuspectedRoute
-	(*FailedRoute)(nil),                  // 127: dona.v1.FailedRoute
-	(*ComparedTraffic)(nil),              // 128: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 129: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 130: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 131: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 132: dona.v1.CallSample
-	(*ShapeChange)(nil),                  // 133: dona.v1.ShapeChange
-	(*ShapeObservation)(nil),             // 134: dona.v1.ShapeObservation
-	(*TestResults)(nil),                  // 135: dona.v1.TestResults
-	(*TestRun)(nil),                      // 136: dona.v1.TestRun
-	(*TestCase)(nil),                     // 137: dona.v1.TestCase
-	(*TestSummary)(nil),                  // 138: dona.v1.TestSummary
-	nil,                                  // 139: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 140: dona.v1.Boundaries.ByRegionEntry
-	(*TrafficSplit_Boundary)(nil),        // 141: dona.v1.TrafficSplit.Boundary
-	(*ReleaseSummary_Evidence)(nil),      // 142: dona.v1.ReleaseSummary.Evidence
-	(*ReleaseSummary_Action)(nil),        // 143: dona.v1.ReleaseSummary.Action
-	nil,                                  // 144: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 145: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 146: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 147: dona.v1.Release.ConfigEntry
-	nil,                                  // 148: dona.v1.StatusReply.VariantImagesEntry
-	nil,                                  // 149: dona.v1.ConnectionStatus.ExposedAddressesEntry
-	(*Plan)(nil),                         // 150: dona.v1.Plan
-	(*fieldmaskpb.FieldMask)(nil),        // 151: google.protobuf.FieldMask
-	(*structpb.Struct)(nil),              // 152: google.protobuf.Struct
+	(*PrimarySwitch)(nil),                // 99: dona.v1.PrimarySwitch
+	(*UnfencedEndpoint)(nil),             // 100: dona.v1.UnfencedEndpoint
+	(*PlaintextCaller)(nil),              // 101: dona.v1.PlaintextCaller
+	(*Primary)(nil),                      // 102: dona.v1.Primary
+	(*ServiceHealth)(nil),                // 103: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 104: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 105: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 106: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 107: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 108: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 109: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 110: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 111: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 112: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 113: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 114: dona.v1.IngressRules
+	(*SharedService)(nil),                // 115: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 116: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 117: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 118: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 119: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 120: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 121: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 122: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 123: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 124: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 125: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 126: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 127: dona.v1.Comparison
+	(*SuspectedRoute)(nil),               // 128: dona.v1.SuspectedRoute
+	(*FailedRoute)(nil),                  // 129: dona.v1.FailedRoute
+	(*ComparedTraffic)(nil),              // 130: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 131: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 132: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 133: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 134: dona.v1.CallSample
+	(*ShapeChange)(nil),                  // 135: dona.v1.ShapeChange
+	(*ShapeObservation)(nil),             // 136: dona.v1.ShapeObservation
+	(*TestResults)(nil),                  // 137: dona.v1.TestResults
+	(*TestRun)(nil),                      // 138: dona.v1.TestRun
+	(*TestCase)(nil),                     // 139: dona.v1.TestCase
+	(*TestSummary)(nil),                  // 140: dona.v1.TestSummary
+	nil,                                  // 141: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 142: dona.v1.Boundaries.ByRegionEntry
+	(*TrafficSplit_Boundary)(nil),        // 143: dona.v1.TrafficSplit.Boundary
+	(*ReleaseSummary_Evidence)(nil),      // 144: dona.v1.ReleaseSummary.Evidence
+	(*ReleaseSummary_Action)(nil),        // 145: dona.v1.ReleaseSummary.Action
+	nil,                                  // 146: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 147: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 148: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 149: dona.v1.Release.ConfigEntry
+	nil,                                  // 150: dona.v1.StatusReply.VariantImagesEntry
+	nil,                                  // 151: dona.v1.ConnectionStatus.ExposedAddressesEntry
+	(*PrimaryAssignment)(nil),            // 152: dona.v1.PrimaryAssignment
+	(*Plan)(nil),                         // 153: dona.v1.Plan
+	(*fieldmaskpb.FieldMask)(nil),        // 154: google.protobuf.FieldMask
+	(*structpb.Struct)(nil),              // 155: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	139, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	141, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
 	30,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
-	31,  // 2: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
-	42,  // 3: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	43,  // 4: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	49,  // 5: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	48,  // 6: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	150, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
-	5,   // 8: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
-	6,   // 9: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	40,  // 10: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	61,  // 11: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
-	39,  // 12: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
-	59,  // 13: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
-	38,  // 14: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
-	37,  // 15: dona.v1.ConfigSnapshot.connection:type_name -> dona.v1.ConnectionRules
-	140, // 16: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
-	41,  // 17: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
-	43,  // 18: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
-	42,  // 19: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	7,   // 20: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
-	44,  // 21: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
-	46,  // 22: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	46,  // 23: dona.v1.TrafficSplit.shares:type_name -> dona.v1.VariantShare
-	141, // 24: dona.v1.TrafficSplit.boundaries:type_name -> dona.v1.TrafficSplit.Boundary
-	54,  // 25: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
-	0,   // 26: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	50,  // 27: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	51,  // 28: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
-	8,   // 29: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	52,  // 30: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
-	9,   // 31: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	51,  // 32: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	53,  // 33: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	52,  // 34: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	49,  // 35: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	56,  // 36: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	70,  // 37: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	71,  // 38: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	72,  // 39: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	73,  // 40: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	70,  // 41: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	69,  // 42: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	68,  // 43: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	66,  // 44: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
-	63,  // 45: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
-	58,  // 46: dona.v1.StatsBatch.account:type_name -> dona.v1.CallAccount
-	10,  // 47: dona.v1.CallAccount.state:type_name -> dona.v1.CallAccount.State
-	60,  // 48: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
-	62,  // 49: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
-	64,  // 50: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
-	65,  // 51: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
-	65,  // 52: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
-	67,  // 53: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	132, // 54: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
-	1,   // 55: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	11,  // 56: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	78,  // 57: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	77,  // 58: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	44,  // 59: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	76,  // 60: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
-	151, // 61: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
-	152, // 62: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	12,  // 63: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
-	13,  // 64: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	15,  // 65: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
-	14,  // 66: dona.v1.Alert.remedy:type_name -> dona.v1.Alert.Remedy
-	17,  // 67: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	85,  // 68: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	77,  // 69: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	83,  // 70: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
-	84,  // 71: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
-	82,  // 72: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
-	16,  // 73: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
-	80,  // 74: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
-	80,  // 75: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
-	138, // 76: dona.v1.RolloutStatus.tests:type_name -> dona.v1.TestSummary
-	18,  // 77: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
-	142, // 78: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
-	143, // 79: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
-	20,  // 80: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
-	2,   // 81: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	21,  // 82: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
-	144, // 83: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	145, // 84: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	146, // 85: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	147, // 86: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	22,  // 87: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	75,  // 88: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	22,  // 89: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	23,  // 90: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	48,  // 91: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	152, // 92: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	152, // 93: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	36,  // 94: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	81,  // 95: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	86,  // 96: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	92,  // 97: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	109, // 98: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	110, // 99: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	113, // 100: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	108, // 101: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	107, // 102: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	105, // 103: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	148, // 104: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	42,  // 105: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	101, // 106: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	98,  // 107: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
-	47,  // 108: dona.v1.StatusReply.traffic:type_name -> dona.v1.TrafficSplit
-	99,  // 109: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
-	42,  // 110: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
-	149, // 111: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
-	100, // 112: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
-	102, // 113: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	103, // 114: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	104, // 115: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	106, // 116: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	24,  // 117: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	48,  // 118: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	152, // 119: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	152, // 120: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 121: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	73,  // 122: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	110, // 123: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	88,  // 124: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	90,  // 125: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	123, // 126: dona.v1.AttestationRequest.more:type_name -> dona.v1.AttestationRequest
-	124, // 127: dona.v1.AttestationReply.more:type_name -> dona.v1.AttestationReply
-	128, // 128: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	128, // 129: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	128, // 130: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	128, // 131: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	128, // 132: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	128, // 133: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	128, // 134: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	65,  // 135: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	127, // 136: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	126, // 137: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
-	31,  // 138: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
-	128, // 139: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
-	133, // 140: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
-	4,   // 141: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	130, // 142: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	130, // 143: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	129, // 144: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	130, // 145: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	130, // 146: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	131, // 147: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	4,   // 148: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	3,   // 149: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
-	134, // 150: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
-	133, // 151: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
-	25,  // 152: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
-	136, // 153: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
-	137, // 154: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
-	26,  // 155: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
-	27,  // 156: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
-	46,  // 157: dona.v1.TrafficSplit.Boundary.shares:type_name -> dona.v1.VariantShare
-	19,  // 158: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
-	29,  // 159: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	35,  // 160: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	57,  // 161: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	111, // 162: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	32,  // 163: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	55,  // 164: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	75,  // 165: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	79,  // 166: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	45,  // 167: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	87,  // 168: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	89,  // 169: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	91,  // 170: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	93,  // 171: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	94,  // 172: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	95,  // 173: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	96,  // 174: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	96,  // 175: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	121, // 176: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	114, // 177: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	116, // 178: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	118, // 179: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	119, // 180: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	120, // 181: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	123, // 182: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	34,  // 183: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	36,  // 184: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	74,  // 185: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	112, // 186: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	33,  // 187: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	28,  // 188: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	28,  // 189: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	81,  // 190: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	28,  // 191: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	88,  // 192: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	90,  // 193: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	92,  // 194: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	28,  // 195: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	28,  // 196: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	28,  // 197: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	97,  // 198: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	97,  // 199: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	122, // 200: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	115, // 201: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	117, // 202: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	28,  // 203: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	28,  // 204: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	28,  // 205: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	124, // 206: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	183, // [183:207] is the sub-list for method output_type
-	159, // [159:183] is the sub-list for method input_type
-	159, // [159:159] is the sub-list for extension type_name
-	159, // [159:159] is the sub-list for extension extendee
-	0,   // [0:159] is the sub-list for field type_name
+	152, // 2: dona.v1.EndpointHeartbeat.applied_primaries:type_name -> dona.v1.PrimaryAssignment
+	31,  // 3: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
+	42,  // 4: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	43,  // 5: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	49,  // 6: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	48,  // 7: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	153, // 8: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	5,   // 9: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
+	6,   // 10: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
+	40,  // 11: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
+	61,  // 12: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
+	39,  // 13: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
+	59,  // 14: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
+	38,  // 15: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
+	37,  // 16: dona.v1.ConfigSnapshot.connection:type_name -> dona.v1.ConnectionRules
+	142, // 17: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
+	41,  // 18: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	43,  // 19: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	42,  // 20: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	7,   // 21: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
+	44,  // 22: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
+	46,  // 23: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	46,  // 24: dona.v1.TrafficSplit.shares:type_name -> dona.v1.VariantShare
+	143, // 25: dona.v1.TrafficSplit.boundaries:type_name -> dona.v1.TrafficSplit.Boundary
+	54,  // 26: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	0,   // 27: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
+	50,  // 28: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	51,  // 29: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	8,   // 30: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
+	52,  // 31: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	9,   // 32: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
+	51,  // 33: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	53,  // 34: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	52,  // 35: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	49,  // 36: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	56,  // 37: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
+	70,  // 38: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	71,  // 39: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	72,  // 40: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	73,  // 41: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	70,  // 42: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	69,  // 43: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	68,  // 44: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	66,  // 45: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	63,  // 46: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
+	58,  // 47: dona.v1.StatsBatch.account:type_name -> dona.v1.CallAccount
+	10,  // 48: dona.v1.CallAccount.state:type_name -> dona.v1.CallAccount.State
+	60,  // 49: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
+	62,  // 50: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
+	64,  // 51: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
+	65,  // 52: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
+	65,  // 53: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
+	67,  // 54: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
+	134, // 55: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	1,   // 56: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	11,  // 57: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	78,  // 58: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	77,  // 59: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	44,  // 60: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	76,  // 61: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
+	154, // 62: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
+	155, // 63: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	12,  // 64: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	13,  // 65: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	15,  // 66: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
+	14,  // 67: dona.v1.Alert.remedy:type_name -> dona.v1.Alert.Remedy
+	17,  // 68: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	85,  // 69: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	77,  // 70: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	83,  // 71: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
+	84,  // 72: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
+	82,  // 73: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
+	16,  // 74: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
+	80,  // 75: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
+	80,  // 76: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
+	140, // 77: dona.v1.RolloutStatus.tests:type_name -> dona.v1.TestSummary
+	18,  // 78: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
+	144, // 79: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
+	145, // 80: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
+	20,  // 81: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
+	2,   // 82: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	21,  // 83: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
+	146, // 84: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	147, // 85: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	148, // 86: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	149, // 87: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	22,  // 88: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	75,  // 89: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	22,  // 90: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	23,  // 91: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	48,  // 92: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	155, // 93: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	155, // 94: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	36,  // 95: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	81,  // 96: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	86,  // 97: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	92,  // 98: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	111, // 99: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	112, // 100: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	115, // 101: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	110, // 102: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	109, // 103: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	107, // 104: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	150, // 105: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	42,  // 106: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	103, // 107: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	98,  // 108: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
+	47,  // 109: dona.v1.StatusReply.traffic:type_name -> dona.v1.TrafficSplit
+	101, // 110: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
+	42,  // 111: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
+	151, // 112: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
+	102, // 113: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
+	99,  // 114: dona.v1.ConnectionStatus.last_switch:type_name -> dona.v1.PrimarySwitch
+	100, // 115: dona.v1.PrimarySwitch.unfenced:type_name -> dona.v1.UnfencedEndpoint
+	104, // 116: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	105, // 117: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	106, // 118: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	108, // 119: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	24,  // 120: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	48,  // 121: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	155, // 122: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	155, // 123: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 124: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	73,  // 125: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	112, // 126: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	88,  // 127: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	90,  // 128: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	125, // 129: dona.v1.AttestationRequest.more:type_name -> dona.v1.AttestationRequest
+	126, // 130: dona.v1.AttestationReply.more:type_name -> dona.v1.AttestationReply
+	130, // 131: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	130, // 132: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	130, // 133: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	130, // 134: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	130, // 135: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	130, // 136: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	130, // 137: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	65,  // 138: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	129, // 139: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	128, // 140: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	31,  // 141: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
+	130, // 142: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
+	135, // 143: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
+	4,   // 144: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	132, // 145: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	132, // 146: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	131, // 147: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	132, // 148: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	132, // 149: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	133, // 150: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	4,   // 151: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	3,   // 152: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
+	136, // 153: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
+	135, // 154: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
+	25,  // 155: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
+	138, // 156: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
+	139, // 157: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
+	26,  // 158: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
+	27,  // 159: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
+	46,  // 160: dona.v1.TrafficSplit.Boundary.shares:type_name -> dona.v1.VariantShare
+	19,  // 161: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
+	29,  // 162: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	35,  // 163: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	57,  // 164: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	113, // 165: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	32,  // 166: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	55,  // 167: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	75,  // 168: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	79,  // 169: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	45,  // 170: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	87,  // 171: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	89,  // 172: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	91,  // 173: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	93,  // 174: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	94,  // 175: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	95,  // 176: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	96,  // 177: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	96,  // 178: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	123, // 179: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	116, // 180: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	118, // 181: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	120, // 182: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	121, // 183: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	122, // 184: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	125, // 185: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	34,  // 186: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	36,  // 187: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	74,  // 188: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	114, // 189: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	33,  // 190: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	28,  // 191: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	28,  // 192: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	81,  // 193: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	28,  // 194: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	88,  // 195: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	90,  // 196: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	92,  // 197: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	28,  // 198: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	28,  // 199: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	28,  // 200: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	97,  // 201: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	97,  // 202: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	124, // 203: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	117, // 204: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	119, // 205: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	28,  // 206: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	28,  // 207: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	28,  // 208: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	126, // 209: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	186, // [186:210] is the sub-list for method output_type
+	162, // [162:186] is the sub-list for method input_type
+	162, // [162:162] is the sub-list for extension type_name
+	162, // [162:162] is the sub-list for extension extendee
+	0,   // [0:162] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -14534,6 +14788,7 @@ func file_dona_v1_control_proto_init() {
 		return
 	}
 	file_dona_v1_plan_proto_init()
+	file_dona_v1_sharing_proto_init()
 	file_dona_v1_control_proto_msgTypes[1].OneofWrappers = []any{}
 	file_dona_v1_control_proto_msgTypes[23].OneofWrappers = []any{
 		(*Condition_Attribute)(nil),
@@ -14545,14 +14800,14 @@ func file_dona_v1_control_proto_init() {
 	file_dona_v1_control_proto_msgTypes[47].OneofWrappers = []any{}
 	file_dona_v1_control_proto_msgTypes[63].OneofWrappers = []any{}
 	file_dona_v1_control_proto_msgTypes[67].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[79].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[81].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
 			NumEnums:      28,
-			NumMessages:   122,
+			NumMessages:   124,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

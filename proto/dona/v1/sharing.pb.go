@@ -74,6 +74,7 @@ func (CallerList_Plaintext) EnumDescriptor() ([]byte, []int) {
 type WatchCallersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Tcp           bool                   `protobuf:"varint,2,opt,name=tcp,proto3" json:"tcp,omitempty"` // the server is the port of a TCP endpoint, which may not have registered yet
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -115,6 +116,13 @@ func (x *WatchCallersRequest) GetService() string {
 	return ""
 }
 
+func (x *WatchCallersRequest) GetTcp() bool {
+	if x != nil {
+		return x.Tcp
+	}
+	return false
+}
+
 // A server admits the identity spiffe://<its trust domain>/svc/<name> if consumers has that name
 // or "*", and its certificate is not revoked.
 type CallerList struct {
@@ -130,6 +138,7 @@ type CallerList struct {
 	Plaintext CallerList_Plaintext `protobuf:"varint,5,opt,name=plaintext,proto3,enum=dona.v1.CallerList_Plaintext" json:"plaintext,omitempty"`
 	// The requests of the service's health check, which has no identity.
 	HealthRequests []*HealthRequest `protobuf:"bytes,6,rep,name=health_requests,json=healthRequests,proto3" json:"health_requests,omitempty"`
+	Tcp            *TcpRoles        `protobuf:"bytes,7,opt,name=tcp,proto3" json:"tcp,omitempty"` // set if the request has tcp
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -206,7 +215,185 @@ func (x *CallerList) GetHealthRequests() []*HealthRequest {
 	return nil
 }
 
+func (x *CallerList) GetTcp() *TcpRoles {
+	if x != nil {
+		return x.Tcp
+	}
+	return nil
+}
+
 // A GET or HEAD request, or a call of /grpc.health.v1.Health/Check.
+// Which endpoints of a TCP service accept its callers' sessions.
+type TcpRoles struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Primaries *PrimaryAssignment     `protobuf:"bytes,1,opt,name=primaries,proto3" json:"primaries,omitempty"`
+	Balanced  bool                   `protobuf:"varint,2,opt,name=balanced,proto3" json:"balanced,omitempty"` // all of them do
+	// The IDs of the new primaries whose predecessors have not confirmed the switch. Each accepts no
+	// session until it leaves this list, or for 3 s after it has learned of the switch.
+	Waiting       []string `protobuf:"bytes,3,rep,name=waiting,proto3" json:"waiting,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TcpRoles) Reset() {
+	*x = TcpRoles{}
+	mi := &file_dona_v1_sharing_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TcpRoles) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TcpRoles) ProtoMessage() {}
+
+func (x *TcpRoles) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_sharing_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TcpRoles.ProtoReflect.Descriptor instead.
+func (*TcpRoles) Descriptor() ([]byte, []int) {
+	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *TcpRoles) GetPrimaries() *PrimaryAssignment {
+	if x != nil {
+		return x.Primaries
+	}
+	return nil
+}
+
+func (x *TcpRoles) GetBalanced() bool {
+	if x != nil {
+		return x.Balanced
+	}
+	return false
+}
+
+func (x *TcpRoles) GetWaiting() []string {
+	if x != nil {
+		return x.Waiting
+	}
+	return nil
+}
+
+// The primaries of a TCP service.
+type PrimaryAssignment struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Rises with every choice of a primary, also across a restore: it is at least the time of the
+	// choice, in Unix milliseconds. 0 = unknown.
+	Epoch uint64 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// By the callers' region. The key "" stands for the regions without an entry.
+	ByRegion      map[string]*AssignedPrimary `protobuf:"bytes,2,rep,name=by_region,json=byRegion,proto3" json:"by_region,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PrimaryAssignment) Reset() {
+	*x = PrimaryAssignment{}
+	mi := &file_dona_v1_sharing_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PrimaryAssignment) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PrimaryAssignment) ProtoMessage() {}
+
+func (x *PrimaryAssignment) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_sharing_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PrimaryAssignment.ProtoReflect.Descriptor instead.
+func (*PrimaryAssignment) Descriptor() ([]byte, []int) {
+	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *PrimaryAssignment) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *PrimaryAssignment) GetByRegion() map[string]*AssignedPrimary {
+	if x != nil {
+		return x.ByRegion
+	}
+	return nil
+}
+
+type AssignedPrimary struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Region        string                 `protobuf:"bytes,2,opt,name=region,proto3" json:"region,omitempty"` // with another region, the same ID is another endpoint
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AssignedPrimary) Reset() {
+	*x = AssignedPrimary{}
+	mi := &file_dona_v1_sharing_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AssignedPrimary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AssignedPrimary) ProtoMessage() {}
+
+func (x *AssignedPrimary) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_sharing_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AssignedPrimary.ProtoReflect.Descriptor instead.
+func (*AssignedPrimary) Descriptor() ([]byte, []int) {
+	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *AssignedPrimary) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *AssignedPrimary) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
 type HealthRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`                                         // escaped, with its query
@@ -217,7 +404,7 @@ type HealthRequest struct {
 
 func (x *HealthRequest) Reset() {
 	*x = HealthRequest{}
-	mi := &file_dona_v1_sharing_proto_msgTypes[2]
+	mi := &file_dona_v1_sharing_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -229,7 +416,7 @@ func (x *HealthRequest) String() string {
 func (*HealthRequest) ProtoMessage() {}
 
 func (x *HealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_sharing_proto_msgTypes[2]
+	mi := &file_dona_v1_sharing_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -242,7 +429,7 @@ func (x *HealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthRequest.ProtoReflect.Descriptor instead.
 func (*HealthRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{2}
+	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *HealthRequest) GetPath() string {
@@ -272,7 +459,7 @@ type RevokedIdentity struct {
 
 func (x *RevokedIdentity) Reset() {
 	*x = RevokedIdentity{}
-	mi := &file_dona_v1_sharing_proto_msgTypes[3]
+	mi := &file_dona_v1_sharing_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -284,7 +471,7 @@ func (x *RevokedIdentity) String() string {
 func (*RevokedIdentity) ProtoMessage() {}
 
 func (x *RevokedIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_sharing_proto_msgTypes[3]
+	mi := &file_dona_v1_sharing_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -297,7 +484,7 @@ func (x *RevokedIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokedIdentity.ProtoReflect.Descriptor instead.
 func (*RevokedIdentity) Descriptor() ([]byte, []int) {
-	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{3}
+	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RevokedIdentity) GetSpiffeIdSha256() []byte {
@@ -318,9 +505,10 @@ var File_dona_v1_sharing_proto protoreflect.FileDescriptor
 
 const file_dona_v1_sharing_proto_rawDesc = "" +
 	"\n" +
-	"\x15dona/v1/sharing.proto\x12\adona.v1\"/\n" +
+	"\x15dona/v1/sharing.proto\x12\adona.v1\"A\n" +
 	"\x13WatchCallersRequest\x12\x18\n" +
-	"\aservice\x18\x01 \x01(\tR\aservice\"\xe4\x02\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x10\n" +
+	"\x03tcp\x18\x02 \x01(\bR\x03tcp\"\x89\x03\n" +
 	"\n" +
 	"CallerList\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
@@ -328,11 +516,25 @@ const file_dona_v1_sharing_proto_rawDesc = "" +
 	"\arevoked\x18\x03 \x03(\v2\x18.dona.v1.RevokedIdentityR\arevoked\x12\x14\n" +
 	"\x05stale\x18\x04 \x01(\bR\x05stale\x12;\n" +
 	"\tplaintext\x18\x05 \x01(\x0e2\x1d.dona.v1.CallerList.PlaintextR\tplaintext\x12?\n" +
-	"\x0fhealth_requests\x18\x06 \x03(\v2\x16.dona.v1.HealthRequestR\x0ehealthRequests\"V\n" +
+	"\x0fhealth_requests\x18\x06 \x03(\v2\x16.dona.v1.HealthRequestR\x0ehealthRequests\x12#\n" +
+	"\x03tcp\x18\a \x01(\v2\x11.dona.v1.TcpRolesR\x03tcp\"V\n" +
 	"\tPlaintext\x12\x19\n" +
 	"\x15PLAINTEXT_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11PLAINTEXT_ALLOWED\x10\x01\x12\x17\n" +
-	"\x13PLAINTEXT_FORBIDDEN\x10\x02\"J\n" +
+	"\x13PLAINTEXT_FORBIDDEN\x10\x02\"z\n" +
+	"\bTcpRoles\x128\n" +
+	"\tprimaries\x18\x01 \x01(\v2\x1a.dona.v1.PrimaryAssignmentR\tprimaries\x12\x1a\n" +
+	"\bbalanced\x18\x02 \x01(\bR\bbalanced\x12\x18\n" +
+	"\awaiting\x18\x03 \x03(\tR\awaiting\"\xc7\x01\n" +
+	"\x11PrimaryAssignment\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12E\n" +
+	"\tby_region\x18\x02 \x03(\v2(.dona.v1.PrimaryAssignment.ByRegionEntryR\bbyRegion\x1aU\n" +
+	"\rByRegionEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.dona.v1.AssignedPrimaryR\x05value:\x028\x01\"9\n" +
+	"\x0fAssignedPrimary\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
+	"\x06region\x18\x02 \x01(\tR\x06region\"J\n" +
 	"\rHealthRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12%\n" +
 	"\x0ereads_response\x18\x02 \x01(\bR\rreadsResponse\"d\n" +
@@ -356,25 +558,33 @@ func file_dona_v1_sharing_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_sharing_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_dona_v1_sharing_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_dona_v1_sharing_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_dona_v1_sharing_proto_goTypes = []any{
 	(CallerList_Plaintext)(0),   // 0: dona.v1.CallerList.Plaintext
 	(*WatchCallersRequest)(nil), // 1: dona.v1.WatchCallersRequest
 	(*CallerList)(nil),          // 2: dona.v1.CallerList
-	(*HealthRequest)(nil),       // 3: dona.v1.HealthRequest
-	(*RevokedIdentity)(nil),     // 4: dona.v1.RevokedIdentity
+	(*TcpRoles)(nil),            // 3: dona.v1.TcpRoles
+	(*PrimaryAssignment)(nil),   // 4: dona.v1.PrimaryAssignment
+	(*AssignedPrimary)(nil),     // 5: dona.v1.AssignedPrimary
+	(*HealthRequest)(nil),       // 6: dona.v1.HealthRequest
+	(*RevokedIdentity)(nil),     // 7: dona.v1.RevokedIdentity
+	nil,                         // 8: dona.v1.PrimaryAssignment.ByRegionEntry
 }
 var file_dona_v1_sharing_proto_depIdxs = []int32{
-	4, // 0: dona.v1.CallerList.revoked:type_name -> dona.v1.RevokedIdentity
+	7, // 0: dona.v1.CallerList.revoked:type_name -> dona.v1.RevokedIdentity
 	0, // 1: dona.v1.CallerList.plaintext:type_name -> dona.v1.CallerList.Plaintext
-	3, // 2: dona.v1.CallerList.health_requests:type_name -> dona.v1.HealthRequest
-	1, // 3: dona.v1.Sharing.WatchCallers:input_type -> dona.v1.WatchCallersRequest
-	2, // 4: dona.v1.Sharing.WatchCallers:output_type -> dona.v1.CallerList
-	4, // [4:5] is the sub-list for method output_type
-	3, // [3:4] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	6, // 2: dona.v1.CallerList.health_requests:type_name -> dona.v1.HealthRequest
+	3, // 3: dona.v1.CallerList.tcp:type_name -> dona.v1.TcpRoles
+	4, // 4: dona.v1.TcpRoles.primaries:type_name -> dona.v1.PrimaryAssignment
+	8, // 5: dona.v1.PrimaryAssignment.by_region:type_name -> dona.v1.PrimaryAssignment.ByRegionEntry
+	5, // 6: dona.v1.PrimaryAssignment.ByRegionEntry.value:type_name -> dona.v1.AssignedPrimary
+	1, // 7: dona.v1.Sharing.WatchCallers:input_type -> dona.v1.WatchCallersRequest
+	2, // 8: dona.v1.Sharing.WatchCallers:output_type -> dona.v1.CallerList
+	8, // [8:9] is the sub-list for method output_type
+	7, // [7:8] is the sub-list for method input_type
+	7, // [7:7] is the sub-list for extension type_name
+	7, // [7:7] is the sub-list for extension extendee
+	0, // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_sharing_proto_init() }
@@ -388,7 +598,7 @@ func file_dona_v1_sharing_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_sharing_proto_rawDesc), len(file_dona_v1_sharing_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   4,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -74,7 +74,7 @@ func (x VariantRecord_Stage) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use VariantRecord_Stage.Descriptor instead.
 func (VariantRecord_Stage) EnumDescriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{24, 0}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{25, 0}
 }
 
 // svc/<service>/head. Rewritten by every commit that changes what shapes the
@@ -673,6 +673,7 @@ type EndpointState struct {
 	ExposedAddress string  `protobuf:"bytes,17,opt,name=exposed_address,json=exposedAddress,proto3" json:"exposed_address,omitempty"` // where the application is reachable without mTLS
 	LacksMtls      bool    `protobuf:"varint,18,opt,name=lacks_mtls,json=lacksMtls,proto3" json:"lacks_mtls,omitempty"`               // its service forbids plaintext, so the head does not count it as live
 	HasTests       bool    `protobuf:"varint,19,opt,name=has_tests,json=hasTests,proto3" json:"has_tests,omitempty"`
+	Replica        bool    `protobuf:"varint,20,opt,name=replica,proto3" json:"replica,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -840,12 +841,20 @@ func (x *EndpointState) GetHasTests() bool {
 	return false
 }
 
+func (x *EndpointState) GetReplica() bool {
+	if x != nil {
+		return x.Replica
+	}
+	return false
+}
+
 // shared/<service>/connections: absent until a service has mTLS, TCP or a plaintext setting.
 type Connections struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	Plaintext     *PlaintextRule         `protobuf:"bytes,2,opt,name=plaintext,proto3" json:"plaintext,omitempty"`
-	Tcp           *TcpRule               `protobuf:"bytes,3,opt,name=tcp,proto3" json:"tcp,omitempty"` // set for a TCP service
+	Tcp           *TcpRule               `protobuf:"bytes,3,opt,name=tcp,proto3" json:"tcp,omitempty"`           // set for a TCP service
+	Handover      *Handover              `protobuf:"bytes,4,opt,name=handover,proto3" json:"handover,omitempty"` // absent if no primary has been replaced
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -901,6 +910,75 @@ func (x *Connections) GetTcp() *TcpRule {
 	return nil
 }
 
+func (x *Connections) GetHandover() *Handover {
+	if x != nil {
+		return x.Handover
+	}
+	return nil
+}
+
+// The progress of the latest switch of a primary.
+type Handover struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The endpoints that it took callers from, and those that an earlier switch has left unfenced.
+	Former        []*PrimaryEndpoint `protobuf:"bytes,1,rep,name=former,proto3" json:"former,omitempty"`
+	Successors    []string           `protobuf:"bytes,2,rep,name=successors,proto3" json:"successors,omitempty"` // the IDs of the endpoints that it made a primary
+	Confirmed     []string           `protobuf:"bytes,3,rep,name=confirmed,proto3" json:"confirmed,omitempty"`   // the IDs of those above whose ports enforce it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Handover) Reset() {
+	*x = Handover{}
+	mi := &file_state_v1_service_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Handover) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Handover) ProtoMessage() {}
+
+func (x *Handover) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Handover.ProtoReflect.Descriptor instead.
+func (*Handover) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Handover) GetFormer() []*PrimaryEndpoint {
+	if x != nil {
+		return x.Former
+	}
+	return nil
+}
+
+func (x *Handover) GetSuccessors() []string {
+	if x != nil {
+		return x.Successors
+	}
+	return nil
+}
+
+func (x *Handover) GetConfirmed() []string {
+	if x != nil {
+		return x.Confirmed
+	}
+	return nil
+}
+
 type PlaintextRule struct {
 	state         protoimpl.MessageState  `protogen:"open.v1"`
 	State         v1.CallerList_Plaintext `protobuf:"varint,1,opt,name=state,proto3,enum=dona.v1.CallerList_Plaintext" json:"state,omitempty"`
@@ -911,7 +989,7 @@ type PlaintextRule struct {
 
 func (x *PlaintextRule) Reset() {
 	*x = PlaintextRule{}
-	mi := &file_state_v1_service_proto_msgTypes[9]
+	mi := &file_state_v1_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -923,7 +1001,7 @@ func (x *PlaintextRule) String() string {
 func (*PlaintextRule) ProtoMessage() {}
 
 func (x *PlaintextRule) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[9]
+	mi := &file_state_v1_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -936,7 +1014,7 @@ func (x *PlaintextRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaintextRule.ProtoReflect.Descriptor instead.
 func (*PlaintextRule) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{9}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PlaintextRule) GetState() v1.CallerList_Plaintext {
@@ -958,15 +1036,18 @@ type TcpRule struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// By the callers' region. The key "" stands for the regions without an entry.
 	Primaries     map[string]*PrimaryEndpoint `protobuf:"bytes,1,rep,name=primaries,proto3" json:"primaries,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Manual        bool                        `protobuf:"varint,2,opt,name=manual,proto3" json:"manual,omitempty"`   // it is not known which endpoints have served, so only an operator chooses a primary
-	Enabled       bool                        `protobuf:"varint,3,opt,name=enabled,proto3" json:"enabled,omitempty"` // always true, so that the rule's encoding is never empty
+	Manual        bool                        `protobuf:"varint,2,opt,name=manual,proto3" json:"manual,omitempty"`                  // it is not known which endpoints have served, so only an operator chooses a primary
+	Enabled       bool                        `protobuf:"varint,3,opt,name=enabled,proto3" json:"enabled,omitempty"`                // always true, so that the rule's encoding is never empty
+	Epoch         uint64                      `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`                    // see dona.v1.PrimaryAssignment.epoch
+	Balanced      bool                        `protobuf:"varint,5,opt,name=balanced,proto3" json:"balanced,omitempty"`              // an admin has set a strategy, so the primaries are not used
+	ByProbe       bool                        `protobuf:"varint,6,opt,name=by_probe,json=byProbe,proto3" json:"by_probe,omitempty"` // the primaries follow the service's probe
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TcpRule) Reset() {
 	*x = TcpRule{}
-	mi := &file_state_v1_service_proto_msgTypes[10]
+	mi := &file_state_v1_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -978,7 +1059,7 @@ func (x *TcpRule) String() string {
 func (*TcpRule) ProtoMessage() {}
 
 func (x *TcpRule) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[10]
+	mi := &file_state_v1_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -991,7 +1072,7 @@ func (x *TcpRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TcpRule.ProtoReflect.Descriptor instead.
 func (*TcpRule) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{10}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TcpRule) GetPrimaries() map[string]*PrimaryEndpoint {
@@ -1015,6 +1096,27 @@ func (x *TcpRule) GetEnabled() bool {
 	return false
 }
 
+func (x *TcpRule) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *TcpRule) GetBalanced() bool {
+	if x != nil {
+		return x.Balanced
+	}
+	return false
+}
+
+func (x *TcpRule) GetByProbe() bool {
+	if x != nil {
+		return x.ByProbe
+	}
+	return false
+}
+
 type PrimaryEndpoint struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1025,7 +1127,7 @@ type PrimaryEndpoint struct {
 
 func (x *PrimaryEndpoint) Reset() {
 	*x = PrimaryEndpoint{}
-	mi := &file_state_v1_service_proto_msgTypes[11]
+	mi := &file_state_v1_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1037,7 +1139,7 @@ func (x *PrimaryEndpoint) String() string {
 func (*PrimaryEndpoint) ProtoMessage() {}
 
 func (x *PrimaryEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[11]
+	mi := &file_state_v1_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1050,7 +1152,7 @@ func (x *PrimaryEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrimaryEndpoint.ProtoReflect.Descriptor instead.
 func (*PrimaryEndpoint) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{11}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *PrimaryEndpoint) GetId() string {
@@ -1078,7 +1180,7 @@ type PlaintextCallers struct {
 
 func (x *PlaintextCallers) Reset() {
 	*x = PlaintextCallers{}
-	mi := &file_state_v1_service_proto_msgTypes[12]
+	mi := &file_state_v1_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1090,7 +1192,7 @@ func (x *PlaintextCallers) String() string {
 func (*PlaintextCallers) ProtoMessage() {}
 
 func (x *PlaintextCallers) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[12]
+	mi := &file_state_v1_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1103,7 +1205,7 @@ func (x *PlaintextCallers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaintextCallers.ProtoReflect.Descriptor instead.
 func (*PlaintextCallers) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{12}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PlaintextCallers) GetSeenMs() map[string]int64 {
@@ -1132,7 +1234,7 @@ type LastResortState struct {
 
 func (x *LastResortState) Reset() {
 	*x = LastResortState{}
-	mi := &file_state_v1_service_proto_msgTypes[13]
+	mi := &file_state_v1_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1144,7 +1246,7 @@ func (x *LastResortState) String() string {
 func (*LastResortState) ProtoMessage() {}
 
 func (x *LastResortState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[13]
+	mi := &file_state_v1_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1157,7 +1259,7 @@ func (x *LastResortState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastResortState.ProtoReflect.Descriptor instead.
 func (*LastResortState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{13}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LastResortState) GetSilent() []*SilentEndpoint {
@@ -1195,7 +1297,7 @@ type SilentEndpoint struct {
 
 func (x *SilentEndpoint) Reset() {
 	*x = SilentEndpoint{}
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1207,7 +1309,7 @@ func (x *SilentEndpoint) String() string {
 func (*SilentEndpoint) ProtoMessage() {}
 
 func (x *SilentEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1220,7 +1322,7 @@ func (x *SilentEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SilentEndpoint.ProtoReflect.Descriptor instead.
 func (*SilentEndpoint) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SilentEndpoint) GetEndpoint() *v1.Endpoint {
@@ -1270,7 +1372,7 @@ type AddressOwner struct {
 
 func (x *AddressOwner) Reset() {
 	*x = AddressOwner{}
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1282,7 +1384,7 @@ func (x *AddressOwner) String() string {
 func (*AddressOwner) ProtoMessage() {}
 
 func (x *AddressOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1295,7 +1397,7 @@ func (x *AddressOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressOwner.ProtoReflect.Descriptor instead.
 func (*AddressOwner) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *AddressOwner) GetService() string {
@@ -1325,7 +1427,7 @@ type SyncSource struct {
 
 func (x *SyncSource) Reset() {
 	*x = SyncSource{}
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1337,7 +1439,7 @@ func (x *SyncSource) String() string {
 func (*SyncSource) ProtoMessage() {}
 
 func (x *SyncSource) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1350,7 +1452,7 @@ func (x *SyncSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncSource.ProtoReflect.Descriptor instead.
 func (*SyncSource) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SyncSource) GetSyncId() uint64 {
@@ -1393,7 +1495,7 @@ type Crashes struct {
 
 func (x *Crashes) Reset() {
 	*x = Crashes{}
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1405,7 +1507,7 @@ func (x *Crashes) String() string {
 func (*Crashes) ProtoMessage() {}
 
 func (x *Crashes) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1418,7 +1520,7 @@ func (x *Crashes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crashes.ProtoReflect.Descriptor instead.
 func (*Crashes) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Crashes) GetCrashes() []*Crash {
@@ -1455,7 +1557,7 @@ type Crash struct {
 
 func (x *Crash) Reset() {
 	*x = Crash{}
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1467,7 +1569,7 @@ func (x *Crash) String() string {
 func (*Crash) ProtoMessage() {}
 
 func (x *Crash) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1480,7 +1582,7 @@ func (x *Crash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crash.ProtoReflect.Descriptor instead.
 func (*Crash) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Crash) GetEndpointId() string {
@@ -1539,7 +1641,7 @@ type VariantHistory struct {
 
 func (x *VariantHistory) Reset() {
 	*x = VariantHistory{}
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1551,7 +1653,7 @@ func (x *VariantHistory) String() string {
 func (*VariantHistory) ProtoMessage() {}
 
 func (x *VariantHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1564,7 +1666,7 @@ func (x *VariantHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantHistory.ProtoReflect.Descriptor instead.
 func (*VariantHistory) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *VariantHistory) GetVariants() []*VariantRecord {
@@ -1656,7 +1758,7 @@ type RecordedPromotion struct {
 
 func (x *RecordedPromotion) Reset() {
 	*x = RecordedPromotion{}
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1668,7 +1770,7 @@ func (x *RecordedPromotion) String() string {
 func (*RecordedPromotion) ProtoMessage() {}
 
 func (x *RecordedPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1681,7 +1783,7 @@ func (x *RecordedPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedPromotion.ProtoReflect.Descriptor instead.
 func (*RecordedPromotion) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RecordedPromotion) GetRolloutId() string {
@@ -1722,7 +1824,7 @@ type PromotionWatch struct {
 
 func (x *PromotionWatch) Reset() {
 	*x = PromotionWatch{}
-	mi := &file_state_v1_service_proto_msgTypes[21]
+	mi := &file_state_v1_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1734,7 +1836,7 @@ func (x *PromotionWatch) String() string {
 func (*PromotionWatch) ProtoMessage() {}
 
 func (x *PromotionWatch) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[21]
+	mi := &file_state_v1_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1747,7 +1849,7 @@ func (x *PromotionWatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotionWatch.ProtoReflect.Descriptor instead.
 func (*PromotionWatch) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{21}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PromotionWatch) GetRolloutId() string {
@@ -1820,7 +1922,7 @@ type WatchedCheck struct {
 
 func (x *WatchedCheck) Reset() {
 	*x = WatchedCheck{}
-	mi := &file_state_v1_service_proto_msgTypes[22]
+	mi := &file_state_v1_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1832,7 +1934,7 @@ func (x *WatchedCheck) String() string {
 func (*WatchedCheck) ProtoMessage() {}
 
 func (x *WatchedCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[22]
+	mi := &file_state_v1_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1845,7 +1947,7 @@ func (x *WatchedCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchedCheck.ProtoReflect.Descriptor instead.
 func (*WatchedCheck) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{22}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *WatchedCheck) GetQuery() uint32 {
@@ -1959,7 +2061,7 @@ type Bake struct {
 
 func (x *Bake) Reset() {
 	*x = Bake{}
-	mi := &file_state_v1_service_proto_msgTypes[23]
+	mi := &file_state_v1_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1971,7 +2073,7 @@ func (x *Bake) String() string {
 func (*Bake) ProtoMessage() {}
 
 func (x *Bake) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[23]
+	mi := &file_state_v1_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1984,7 +2086,7 @@ func (x *Bake) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bake.ProtoReflect.Descriptor instead.
 func (*Bake) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{23}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Bake) GetSettings() *v1.BakeSettings {
@@ -2097,7 +2199,7 @@ type VariantRecord struct {
 
 func (x *VariantRecord) Reset() {
 	*x = VariantRecord{}
-	mi := &file_state_v1_service_proto_msgTypes[24]
+	mi := &file_state_v1_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2109,7 +2211,7 @@ func (x *VariantRecord) String() string {
 func (*VariantRecord) ProtoMessage() {}
 
 func (x *VariantRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[24]
+	mi := &file_state_v1_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2122,7 +2224,7 @@ func (x *VariantRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantRecord.ProtoReflect.Descriptor instead.
 func (*VariantRecord) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{24}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *VariantRecord) GetVariant() string {
@@ -2319,7 +2421,7 @@ type FailureRates struct {
 
 func (x *FailureRates) Reset() {
 	*x = FailureRates{}
-	mi := &file_state_v1_service_proto_msgTypes[25]
+	mi := &file_state_v1_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2331,7 +2433,7 @@ func (x *FailureRates) String() string {
 func (*FailureRates) ProtoMessage() {}
 
 func (x *FailureRates) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[25]
+	mi := &file_state_v1_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2344,7 +2446,7 @@ func (x *FailureRates) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureRates.ProtoReflect.Descriptor instead.
 func (*FailureRates) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{25}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *FailureRates) GetOldFailed() uint64 {
@@ -2424,7 +2526,7 @@ type FlagState struct {
 
 func (x *FlagState) Reset() {
 	*x = FlagState{}
-	mi := &file_state_v1_service_proto_msgTypes[26]
+	mi := &file_state_v1_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2436,7 +2538,7 @@ func (x *FlagState) String() string {
 func (*FlagState) ProtoMessage() {}
 
 func (x *FlagState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[26]
+	mi := &file_state_v1_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2449,7 +2551,7 @@ func (x *FlagState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagState.ProtoReflect.Descriptor instead.
 func (*FlagState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{26}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *FlagState) GetRule() *v1.FlagRule {
@@ -2504,7 +2606,7 @@ type FlagChangeRecord struct {
 
 func (x *FlagChangeRecord) Reset() {
 	*x = FlagChangeRecord{}
-	mi := &file_state_v1_service_proto_msgTypes[27]
+	mi := &file_state_v1_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2516,7 +2618,7 @@ func (x *FlagChangeRecord) String() string {
 func (*FlagChangeRecord) ProtoMessage() {}
 
 func (x *FlagChangeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[27]
+	mi := &file_state_v1_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2529,7 +2631,7 @@ func (x *FlagChangeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagChangeRecord.ProtoReflect.Descriptor instead.
 func (*FlagChangeRecord) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{27}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *FlagChangeRecord) GetNumber() uint64 {
@@ -2596,7 +2698,7 @@ type FlagDefinition struct {
 
 func (x *FlagDefinition) Reset() {
 	*x = FlagDefinition{}
-	mi := &file_state_v1_service_proto_msgTypes[28]
+	mi := &file_state_v1_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2608,7 +2710,7 @@ func (x *FlagDefinition) String() string {
 func (*FlagDefinition) ProtoMessage() {}
 
 func (x *FlagDefinition) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[28]
+	mi := &file_state_v1_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2621,7 +2723,7 @@ func (x *FlagDefinition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagDefinition.ProtoReflect.Descriptor instead.
 func (*FlagDefinition) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{28}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FlagDefinition) GetScalars() *v1.FlagRule {
@@ -2665,7 +2767,7 @@ type Weights struct {
 
 func (x *Weights) Reset() {
 	*x = Weights{}
-	mi := &file_state_v1_service_proto_msgTypes[29]
+	mi := &file_state_v1_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2677,7 +2779,7 @@ func (x *Weights) String() string {
 func (*Weights) ProtoMessage() {}
 
 func (x *Weights) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[29]
+	mi := &file_state_v1_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2690,7 +2792,7 @@ func (x *Weights) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Weights.ProtoReflect.Descriptor instead.
 func (*Weights) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{29}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Weights) GetWeights() []*v1.VariantWeight {
@@ -2731,7 +2833,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_state_v1_service_proto_msgTypes[30]
+	mi := &file_state_v1_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2743,7 +2845,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[30]
+	mi := &file_state_v1_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2756,7 +2858,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{30}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Quarantine) GetVariants() []*QuarantinedVariant {
@@ -2778,7 +2880,7 @@ type QuarantinedVariant struct {
 
 func (x *QuarantinedVariant) Reset() {
 	*x = QuarantinedVariant{}
-	mi := &file_state_v1_service_proto_msgTypes[31]
+	mi := &file_state_v1_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2790,7 +2892,7 @@ func (x *QuarantinedVariant) String() string {
 func (*QuarantinedVariant) ProtoMessage() {}
 
 func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[31]
+	mi := &file_state_v1_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2803,7 +2905,7 @@ func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuarantinedVariant.ProtoReflect.Descriptor instead.
 func (*QuarantinedVariant) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{31}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *QuarantinedVariant) GetVariant() string {
@@ -2849,7 +2951,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_state_v1_service_proto_msgTypes[32]
+	mi := &file_state_v1_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2861,7 +2963,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[32]
+	mi := &file_state_v1_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2874,7 +2976,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{32}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Policy) GetPolicy() *v1.ServicePolicy {
@@ -2924,7 +3026,7 @@ type PlanState struct {
 
 func (x *PlanState) Reset() {
 	*x = PlanState{}
-	mi := &file_state_v1_service_proto_msgTypes[33]
+	mi := &file_state_v1_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2936,7 +3038,7 @@ func (x *PlanState) String() string {
 func (*PlanState) ProtoMessage() {}
 
 func (x *PlanState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[33]
+	mi := &file_state_v1_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2949,7 +3051,7 @@ func (x *PlanState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanState.ProtoReflect.Descriptor instead.
 func (*PlanState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{33}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PlanState) GetPlan() *v1.Plan {
@@ -2988,7 +3090,7 @@ type Planning struct {
 
 func (x *Planning) Reset() {
 	*x = Planning{}
-	mi := &file_state_v1_service_proto_msgTypes[34]
+	mi := &file_state_v1_service_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3000,7 +3102,7 @@ func (x *Planning) String() string {
 func (*Planning) ProtoMessage() {}
 
 func (x *Planning) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[34]
+	mi := &file_state_v1_service_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3013,7 +3115,7 @@ func (x *Planning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Planning.ProtoReflect.Descriptor instead.
 func (*Planning) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{34}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Planning) GetHost() string {
@@ -3064,7 +3166,7 @@ type CallerLog struct {
 
 func (x *CallerLog) Reset() {
 	*x = CallerLog{}
-	mi := &file_state_v1_service_proto_msgTypes[35]
+	mi := &file_state_v1_service_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3076,7 +3178,7 @@ func (x *CallerLog) String() string {
 func (*CallerLog) ProtoMessage() {}
 
 func (x *CallerLog) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[35]
+	mi := &file_state_v1_service_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3089,7 +3191,7 @@ func (x *CallerLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerLog.ProtoReflect.Descriptor instead.
 func (*CallerLog) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{35}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CallerLog) GetCallers() []*v1.CallerStatus {
@@ -3131,7 +3233,7 @@ type Watchers struct {
 
 func (x *Watchers) Reset() {
 	*x = Watchers{}
-	mi := &file_state_v1_service_proto_msgTypes[36]
+	mi := &file_state_v1_service_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3143,7 +3245,7 @@ func (x *Watchers) String() string {
 func (*Watchers) ProtoMessage() {}
 
 func (x *Watchers) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[36]
+	mi := &file_state_v1_service_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3156,7 +3258,7 @@ func (x *Watchers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watchers.ProtoReflect.Descriptor instead.
 func (*Watchers) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{36}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Watchers) GetGroups() []*WatcherGroup {
@@ -3185,7 +3287,7 @@ type WatcherGroup struct {
 
 func (x *WatcherGroup) Reset() {
 	*x = WatcherGroup{}
-	mi := &file_state_v1_service_proto_msgTypes[37]
+	mi := &file_state_v1_service_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3197,7 +3299,7 @@ func (x *WatcherGroup) String() string {
 func (*WatcherGroup) ProtoMessage() {}
 
 func (x *WatcherGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[37]
+	mi := &file_state_v1_service_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3210,7 +3312,7 @@ func (x *WatcherGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherGroup.ProtoReflect.Descriptor instead.
 func (*WatcherGroup) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{37}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *WatcherGroup) GetHost() string {
@@ -3341,7 +3443,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x12\n" +
 	"\x04live\x18\x03 \x01(\rR\x04live\x12$\n" +
 	"\x0eempty_since_ms\x18\x04 \x01(\x03R\femptySinceMs\x12#\n" +
-	"\rbeside_others\x18\x05 \x01(\bR\fbesideOthers\"\xba\x05\n" +
+	"\rbeside_others\x18\x05 \x01(\bR\fbesideOthers\"\xd4\x05\n" +
 	"\rEndpointState\x12-\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12;\n" +
 	"\x06labels\x18\x02 \x03(\v2#.state.v1.EndpointState.LabelsEntryR\x06labels\x12\x1a\n" +
@@ -3367,22 +3469,33 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x0fexposed_address\x18\x11 \x01(\tR\x0eexposedAddress\x12\x1d\n" +
 	"\n" +
 	"lacks_mtls\x18\x12 \x01(\bR\tlacksMtls\x12\x1b\n" +
-	"\thas_tests\x18\x13 \x01(\bR\bhasTests\x1a9\n" +
+	"\thas_tests\x18\x13 \x01(\bR\bhasTests\x12\x18\n" +
+	"\areplica\x18\x14 \x01(\bR\areplica\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x10\n" +
-	"\x0e_after_version\"\x83\x01\n" +
+	"\x0e_after_version\"\xb3\x01\n" +
 	"\vConnections\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x125\n" +
 	"\tplaintext\x18\x02 \x01(\v2\x17.state.v1.PlaintextRuleR\tplaintext\x12#\n" +
-	"\x03tcp\x18\x03 \x01(\v2\x11.state.v1.TcpRuleR\x03tcp\"_\n" +
+	"\x03tcp\x18\x03 \x01(\v2\x11.state.v1.TcpRuleR\x03tcp\x12.\n" +
+	"\bhandover\x18\x04 \x01(\v2\x12.state.v1.HandoverR\bhandover\"{\n" +
+	"\bHandover\x121\n" +
+	"\x06former\x18\x01 \x03(\v2\x19.state.v1.PrimaryEndpointR\x06former\x12\x1e\n" +
+	"\n" +
+	"successors\x18\x02 \x03(\tR\n" +
+	"successors\x12\x1c\n" +
+	"\tconfirmed\x18\x03 \x03(\tR\tconfirmed\"_\n" +
 	"\rPlaintextRule\x123\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1d.dona.v1.CallerList.PlaintextR\x05state\x12\x19\n" +
-	"\bby_admin\x18\x02 \x01(\bR\abyAdmin\"\xd4\x01\n" +
+	"\bby_admin\x18\x02 \x01(\bR\abyAdmin\"\xa1\x02\n" +
 	"\aTcpRule\x12>\n" +
 	"\tprimaries\x18\x01 \x03(\v2 .state.v1.TcpRule.PrimariesEntryR\tprimaries\x12\x16\n" +
 	"\x06manual\x18\x02 \x01(\bR\x06manual\x12\x18\n" +
-	"\aenabled\x18\x03 \x01(\bR\aenabled\x1aW\n" +
+	"\aenabled\x18\x03 \x01(\bR\aenabled\x12\x14\n" +
+	"\x05epoch\x18\x04 \x01(\x04R\x05epoch\x12\x1a\n" +
+	"\bbalanced\x18\x05 \x01(\bR\bbalanced\x12\x19\n" +
+	"\bby_probe\x18\x06 \x01(\bR\abyProbe\x1aW\n" +
 	"\x0ePrimariesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
 	"\x05value\x18\x02 \x01(\v2\x19.state.v1.PrimaryEndpointR\x05value:\x028\x01\"9\n" +
@@ -3643,7 +3756,7 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_state_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
+var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_state_v1_service_proto_goTypes = []any{
 	(VariantRecord_Stage)(0),       // 0: state.v1.VariantRecord.Stage
 	(*ServiceHead)(nil),            // 1: state.v1.ServiceHead
@@ -3655,124 +3768,127 @@ var file_state_v1_service_proto_goTypes = []any{
 	(*Cell)(nil),                   // 7: state.v1.Cell
 	(*EndpointState)(nil),          // 8: state.v1.EndpointState
 	(*Connections)(nil),            // 9: state.v1.Connections
-	(*PlaintextRule)(nil),          // 10: state.v1.PlaintextRule
-	(*TcpRule)(nil),                // 11: state.v1.TcpRule
-	(*PrimaryEndpoint)(nil),        // 12: state.v1.PrimaryEndpoint
-	(*PlaintextCallers)(nil),       // 13: state.v1.PlaintextCallers
-	(*LastResortState)(nil),        // 14: state.v1.LastResortState
-	(*SilentEndpoint)(nil),         // 15: state.v1.SilentEndpoint
-	(*AddressOwner)(nil),           // 16: state.v1.AddressOwner
-	(*SyncSource)(nil),             // 17: state.v1.SyncSource
-	(*Crashes)(nil),                // 18: state.v1.Crashes
-	(*Crash)(nil),                  // 19: state.v1.Crash
-	(*VariantHistory)(nil),         // 20: state.v1.VariantHistory
-	(*RecordedPromotion)(nil),      // 21: state.v1.RecordedPromotion
-	(*PromotionWatch)(nil),         // 22: state.v1.PromotionWatch
-	(*WatchedCheck)(nil),           // 23: state.v1.WatchedCheck
-	(*Bake)(nil),                   // 24: state.v1.Bake
-	(*VariantRecord)(nil),          // 25: state.v1.VariantRecord
-	(*FailureRates)(nil),           // 26: state.v1.FailureRates
-	(*FlagState)(nil),              // 27: state.v1.FlagState
-	(*FlagChangeRecord)(nil),       // 28: state.v1.FlagChangeRecord
-	(*FlagDefinition)(nil),         // 29: state.v1.FlagDefinition
-	(*Weights)(nil),                // 30: state.v1.Weights
-	(*Quarantine)(nil),             // 31: state.v1.Quarantine
-	(*QuarantinedVariant)(nil),     // 32: state.v1.QuarantinedVariant
-	(*Policy)(nil),                 // 33: state.v1.Policy
-	(*PlanState)(nil),              // 34: state.v1.PlanState
-	(*Planning)(nil),               // 35: state.v1.Planning
-	(*CallerLog)(nil),              // 36: state.v1.CallerLog
-	(*Watchers)(nil),               // 37: state.v1.Watchers
-	(*WatcherGroup)(nil),           // 38: state.v1.WatcherGroup
-	nil,                            // 39: state.v1.EndpointState.LabelsEntry
-	nil,                            // 40: state.v1.TcpRule.PrimariesEntry
-	nil,                            // 41: state.v1.PlaintextCallers.SeenMsEntry
-	nil,                            // 42: state.v1.LastResortState.ServedMsEntry
-	nil,                            // 43: state.v1.VariantHistory.SyncedEntry
-	nil,                            // 44: state.v1.VariantHistory.UpdatesEntry
-	nil,                            // 45: state.v1.CallerLog.UnroutableEntry
-	nil,                            // 46: state.v1.WatcherGroup.ListenersEntry
-	(v1.Reason)(0),                 // 47: dona.v1.Reason
-	(*v1.Endpoint)(nil),            // 48: dona.v1.Endpoint
-	(v1.CallerList_Plaintext)(0),   // 49: dona.v1.CallerList.Plaintext
-	(*Suspicions)(nil),             // 50: state.v1.Suspicions
-	(*BakeRollback)(nil),           // 51: state.v1.BakeRollback
-	(*v1.StartRolloutRequest)(nil), // 52: dona.v1.StartRolloutRequest
-	(*v1.AnalysisResult)(nil),      // 53: dona.v1.AnalysisResult
-	(*v1.BakeSettings)(nil),        // 54: dona.v1.BakeSettings
-	(v1.VariantStatus_Outcome)(0),  // 55: dona.v1.VariantStatus.Outcome
-	(*Leftovers)(nil),              // 56: state.v1.Leftovers
-	(*Histogram)(nil),              // 57: state.v1.Histogram
-	(v1.VariantStatus_Cause)(0),    // 58: dona.v1.VariantStatus.Cause
-	(*v1.FlagRule)(nil),            // 59: dona.v1.FlagRule
-	(*v1.FlagInfo)(nil),            // 60: dona.v1.FlagInfo
-	(*v1.VariantWeight)(nil),       // 61: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),       // 62: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),                // 63: dona.v1.Plan
-	(*v1.CallerStatus)(nil),        // 64: dona.v1.CallerStatus
-	(*v1.EndpointError)(nil),       // 65: dona.v1.EndpointError
-	(*v1.Outage)(nil),              // 66: dona.v1.Outage
-	(*v1.SyncVariantsRequest)(nil), // 67: dona.v1.SyncVariantsRequest
+	(*Handover)(nil),               // 10: state.v1.Handover
+	(*PlaintextRule)(nil),          // 11: state.v1.PlaintextRule
+	(*TcpRule)(nil),                // 12: state.v1.TcpRule
+	(*PrimaryEndpoint)(nil),        // 13: state.v1.PrimaryEndpoint
+	(*PlaintextCallers)(nil),       // 14: state.v1.PlaintextCallers
+	(*LastResortState)(nil),        // 15: state.v1.LastResortState
+	(*SilentEndpoint)(nil),         // 16: state.v1.SilentEndpoint
+	(*AddressOwner)(nil),           // 17: state.v1.AddressOwner
+	(*SyncSource)(nil),             // 18: state.v1.SyncSource
+	(*Crashes)(nil),                // 19: state.v1.Crashes
+	(*Crash)(nil),                  // 20: state.v1.Crash
+	(*VariantHistory)(nil),         // 21: state.v1.VariantHistory
+	(*RecordedPromotion)(nil),      // 22: state.v1.RecordedPromotion
+	(*PromotionWatch)(nil),         // 23: state.v1.PromotionWatch
+	(*WatchedCheck)(nil),           // 24: state.v1.WatchedCheck
+	(*Bake)(nil),                   // 25: state.v1.Bake
+	(*VariantRecord)(nil),          // 26: state.v1.VariantRecord
+	(*FailureRates)(nil),           // 27: state.v1.FailureRates
+	(*FlagState)(nil),              // 28: state.v1.FlagState
+	(*FlagChangeRecord)(nil),       // 29: state.v1.FlagChangeRecord
+	(*FlagDefinition)(nil),         // 30: state.v1.FlagDefinition
+	(*Weights)(nil),                // 31: state.v1.Weights
+	(*Quarantine)(nil),             // 32: state.v1.Quarantine
+	(*QuarantinedVariant)(nil),     // 33: state.v1.QuarantinedVariant
+	(*Policy)(nil),                 // 34: state.v1.Policy
+	(*PlanState)(nil),              // 35: state.v1.PlanState
+	(*Planning)(nil),               // 36: state.v1.Planning
+	(*CallerLog)(nil),              // 37: state.v1.CallerLog
+	(*Watchers)(nil),               // 38: state.v1.Watchers
+	(*WatcherGroup)(nil),           // 39: state.v1.WatcherGroup
+	nil,                            // 40: state.v1.EndpointState.LabelsEntry
+	nil,                            // 41: state.v1.TcpRule.PrimariesEntry
+	nil,                            // 42: state.v1.PlaintextCallers.SeenMsEntry
+	nil,                            // 43: state.v1.LastResortState.ServedMsEntry
+	nil,                            // 44: state.v1.VariantHistory.SyncedEntry
+	nil,                            // 45: state.v1.VariantHistory.UpdatesEntry
+	nil,                            // 46: state.v1.CallerLog.UnroutableEntry
+	nil,                            // 47: state.v1.WatcherGroup.ListenersEntry
+	(v1.Reason)(0),                 // 48: dona.v1.Reason
+	(*v1.Endpoint)(nil),            // 49: dona.v1.Endpoint
+	(v1.CallerList_Plaintext)(0),   // 50: dona.v1.CallerList.Plaintext
+	(*Suspicions)(nil),             // 51: state.v1.Suspicions
+	(*BakeRollback)(nil),           // 52: state.v1.BakeRollback
+	(*v1.StartRolloutRequest)(nil), // 53: dona.v1.StartRolloutRequest
+	(*v1.AnalysisResult)(nil),      // 54: dona.v1.AnalysisResult
+	(*v1.BakeSettings)(nil),        // 55: dona.v1.BakeSettings
+	(v1.VariantStatus_Outcome)(0),  // 56: dona.v1.VariantStatus.Outcome
+	(*Leftovers)(nil),              // 57: state.v1.Leftovers
+	(*Histogram)(nil),              // 58: state.v1.Histogram
+	(v1.VariantStatus_Cause)(0),    // 59: dona.v1.VariantStatus.Cause
+	(*v1.FlagRule)(nil),            // 60: dona.v1.FlagRule
+	(*v1.FlagInfo)(nil),            // 61: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),       // 62: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),       // 63: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),                // 64: dona.v1.Plan
+	(*v1.CallerStatus)(nil),        // 65: dona.v1.CallerStatus
+	(*v1.EndpointError)(nil),       // 66: dona.v1.EndpointError
+	(*v1.Outage)(nil),              // 67: dona.v1.Outage
+	(*v1.SyncVariantsRequest)(nil), // 68: dona.v1.SyncVariantsRequest
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	7,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
 	6,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
 	5,  // 2: state.v1.ExposureWindow.units:type_name -> state.v1.CallerUnits
-	47, // 3: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	48, // 4: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
-	39, // 5: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
-	10, // 6: state.v1.Connections.plaintext:type_name -> state.v1.PlaintextRule
-	11, // 7: state.v1.Connections.tcp:type_name -> state.v1.TcpRule
-	49, // 8: state.v1.PlaintextRule.state:type_name -> dona.v1.CallerList.Plaintext
-	40, // 9: state.v1.TcpRule.primaries:type_name -> state.v1.TcpRule.PrimariesEntry
-	41, // 10: state.v1.PlaintextCallers.seen_ms:type_name -> state.v1.PlaintextCallers.SeenMsEntry
-	15, // 11: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
-	42, // 12: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
-	48, // 13: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	19, // 14: state.v1.Crashes.crashes:type_name -> state.v1.Crash
-	19, // 15: state.v1.Crashes.starting:type_name -> state.v1.Crash
-	25, // 16: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
-	43, // 17: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
-	44, // 18: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
-	24, // 19: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
-	50, // 20: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
-	51, // 21: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
-	22, // 22: state.v1.VariantHistory.promotion_watch:type_name -> state.v1.PromotionWatch
-	21, // 23: state.v1.VariantHistory.recorded_promotion:type_name -> state.v1.RecordedPromotion
-	52, // 24: state.v1.PromotionWatch.spec:type_name -> dona.v1.StartRolloutRequest
-	23, // 25: state.v1.PromotionWatch.checks:type_name -> state.v1.WatchedCheck
-	53, // 26: state.v1.PromotionWatch.rejected:type_name -> dona.v1.AnalysisResult
-	53, // 27: state.v1.WatchedCheck.result:type_name -> dona.v1.AnalysisResult
-	54, // 28: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
-	0,  // 29: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
-	55, // 30: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	56, // 31: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
-	57, // 32: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
-	58, // 33: state.v1.VariantRecord.cause:type_name -> dona.v1.VariantStatus.Cause
-	26, // 34: state.v1.VariantRecord.rates:type_name -> state.v1.FailureRates
-	59, // 35: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	60, // 36: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
-	29, // 37: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
-	29, // 38: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
-	59, // 39: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
-	60, // 40: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
-	61, // 41: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	32, // 42: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	62, // 43: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	63, // 44: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	64, // 45: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
-	65, // 46: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
-	66, // 47: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
-	45, // 48: state.v1.CallerLog.unroutable:type_name -> state.v1.CallerLog.UnroutableEntry
-	38, // 49: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
-	46, // 50: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
-	12, // 51: state.v1.TcpRule.PrimariesEntry.value:type_name -> state.v1.PrimaryEndpoint
-	67, // 52: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
-	53, // [53:53] is the sub-list for method output_type
-	53, // [53:53] is the sub-list for method input_type
-	53, // [53:53] is the sub-list for extension type_name
-	53, // [53:53] is the sub-list for extension extendee
-	0,  // [0:53] is the sub-list for field type_name
+	48, // 3: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	49, // 4: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	40, // 5: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
+	11, // 6: state.v1.Connections.plaintext:type_name -> state.v1.PlaintextRule
+	12, // 7: state.v1.Connections.tcp:type_name -> state.v1.TcpRule
+	10, // 8: state.v1.Connections.handover:type_name -> state.v1.Handover
+	13, // 9: state.v1.Handover.former:type_name -> state.v1.PrimaryEndpoint
+	50, // 10: state.v1.PlaintextRule.state:type_name -> dona.v1.CallerList.Plaintext
+	41, // 11: state.v1.TcpRule.primaries:type_name -> state.v1.TcpRule.PrimariesEntry
+	42, // 12: state.v1.PlaintextCallers.seen_ms:type_name -> state.v1.PlaintextCallers.SeenMsEntry
+	16, // 13: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
+	43, // 14: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
+	49, // 15: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	20, // 16: state.v1.Crashes.crashes:type_name -> state.v1.Crash
+	20, // 17: state.v1.Crashes.starting:type_name -> state.v1.Crash
+	26, // 18: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
+	44, // 19: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
+	45, // 20: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
+	25, // 21: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
+	51, // 22: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
+	52, // 23: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
+	23, // 24: state.v1.VariantHistory.promotion_watch:type_name -> state.v1.PromotionWatch
+	22, // 25: state.v1.VariantHistory.recorded_promotion:type_name -> state.v1.RecordedPromotion
+	53, // 26: state.v1.PromotionWatch.spec:type_name -> dona.v1.StartRolloutRequest
+	24, // 27: state.v1.PromotionWatch.checks:type_name -> state.v1.WatchedCheck
+	54, // 28: state.v1.PromotionWatch.rejected:type_name -> dona.v1.AnalysisResult
+	54, // 29: state.v1.WatchedCheck.result:type_name -> dona.v1.AnalysisResult
+	55, // 30: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
+	0,  // 31: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
+	56, // 32: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
+	57, // 33: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
+	58, // 34: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
+	59, // 35: state.v1.VariantRecord.cause:type_name -> dona.v1.VariantStatus.Cause
+	27, // 36: state.v1.VariantRecord.rates:type_name -> state.v1.FailureRates
+	60, // 37: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	61, // 38: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	30, // 39: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
+	30, // 40: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
+	60, // 41: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
+	61, // 42: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
+	62, // 43: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	33, // 44: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	63, // 45: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	64, // 46: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	65, // 47: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
+	66, // 48: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
+	67, // 49: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
+	46, // 50: state.v1.CallerLog.unroutable:type_name -> state.v1.CallerLog.UnroutableEntry
+	39, // 51: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
+	47, // 52: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
+	13, // 53: state.v1.TcpRule.PrimariesEntry.value:type_name -> state.v1.PrimaryEndpoint
+	68, // 54: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
+	55, // [55:55] is the sub-list for method output_type
+	55, // [55:55] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -3784,14 +3900,14 @@ func file_state_v1_service_proto_init() {
 	file_state_v1_outcomes_proto_init()
 	file_state_v1_rollout_proto_init()
 	file_state_v1_service_proto_msgTypes[7].OneofWrappers = []any{}
-	file_state_v1_service_proto_msgTypes[28].OneofWrappers = []any{}
+	file_state_v1_service_proto_msgTypes[29].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   46,
+			NumMessages:   47,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
