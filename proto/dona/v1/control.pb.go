@@ -2792,9 +2792,12 @@ type ConnectionRules struct {
 	Tcp          bool                   `protobuf:"varint,2,opt,name=tcp,proto3" json:"tcp,omitempty"`                                       // a TCP service: unless it is balanced, the snapshot has at most one endpoint
 	// With tcp: the ID of that endpoint, also while it is absent. If it is set, callers close their
 	// connections to any other endpoint.
-	Primary       string `protobuf:"bytes,3,opt,name=primary,proto3" json:"primary,omitempty"`
-	Balanced      bool   `protobuf:"varint,4,opt,name=balanced,proto3" json:"balanced,omitempty"`                             // with tcp: there is no primary, and connections are spread over the endpoints
-	PrimaryEpoch  uint64 `protobuf:"varint,5,opt,name=primary_epoch,json=primaryEpoch,proto3" json:"primary_epoch,omitempty"` // with tcp: see PrimaryAssignment.epoch
+	Primary  string `protobuf:"bytes,3,opt,name=primary,proto3" json:"primary,omitempty"`
+	Balanced bool   `protobuf:"varint,4,opt,name=balanced,proto3" json:"balanced,omitempty"` // with tcp: there is no primary, and connections are spread over the endpoints
+	// With tcp: see PrimaryAssignment.epoch. A caller keeps a primary that it has from a higher epoch,
+	// unless this is 0.
+	PrimaryEpoch  uint64 `protobuf:"varint,5,opt,name=primary_epoch,json=primaryEpoch,proto3" json:"primary_epoch,omitempty"`
+	PrimaryLost   bool   `protobuf:"varint,6,opt,name=primary_lost,json=primaryLost,proto3" json:"primary_lost,omitempty"` // with tcp: the hosts have lost the primary, so a caller keeps the one that it has
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2862,6 +2865,13 @@ func (x *ConnectionRules) GetPrimaryEpoch() uint64 {
 		return x.PrimaryEpoch
 	}
 	return 0
+}
+
+func (x *ConnectionRules) GetPrimaryLost() bool {
+	if x != nil {
+		return x.PrimaryLost
+	}
+	return false
 }
 
 // The boundary that a snapshot was made for. The snapshot already has only the endpoints inside
@@ -13112,13 +13122,14 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0fSECTION_WEIGHTS\x10\x01\x12\x15\n" +
 	"\x11SECTION_RESIDENCY\x10\x02\x12\x10\n" +
 	"\fSECTION_PLAN\x10\x03\x12 \n" +
-	"\x1cSECTION_QUARANTINED_VARIANTS\x10\x04\"\xa3\x01\n" +
+	"\x1cSECTION_QUARANTINED_VARIANTS\x10\x04\"\xc6\x01\n" +
 	"\x0fConnectionRules\x12#\n" +
 	"\rmtls_required\x18\x01 \x01(\bR\fmtlsRequired\x12\x10\n" +
 	"\x03tcp\x18\x02 \x01(\bR\x03tcp\x12\x18\n" +
 	"\aprimary\x18\x03 \x01(\tR\aprimary\x12\x1a\n" +
 	"\bbalanced\x18\x04 \x01(\bR\bbalanced\x12#\n" +
-	"\rprimary_epoch\x18\x05 \x01(\x04R\fprimaryEpoch\"\xd5\x01\n" +
+	"\rprimary_epoch\x18\x05 \x01(\x04R\fprimaryEpoch\x12!\n" +
+	"\fprimary_lost\x18\x06 \x01(\bR\vprimaryLost\"\xd5\x01\n" +
 	"\n" +
 	"Boundaries\x12\x16\n" +
 	"\x06caller\x18\x01 \x01(\tR\x06caller\x12>\n" +

@@ -1041,6 +1041,7 @@ type TcpRule struct {
 	Epoch         uint64                      `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`                    // see dona.v1.PrimaryAssignment.epoch
 	Balanced      bool                        `protobuf:"varint,5,opt,name=balanced,proto3" json:"balanced,omitempty"`              // an admin has set a strategy, so the primaries are not used
 	ByProbe       bool                        `protobuf:"varint,6,opt,name=by_probe,json=byProbe,proto3" json:"by_probe,omitempty"` // the primaries follow the service's probe
+	Lost          bool                        `protobuf:"varint,7,opt,name=lost,proto3" json:"lost,omitempty"`                      // with manual: the store has lost data, so callers without an entry may have had a primary
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1113,6 +1114,13 @@ func (x *TcpRule) GetBalanced() bool {
 func (x *TcpRule) GetByProbe() bool {
 	if x != nil {
 		return x.ByProbe
+	}
+	return false
+}
+
+func (x *TcpRule) GetLost() bool {
+	if x != nil {
+		return x.Lost
 	}
 	return false
 }
@@ -3488,14 +3496,15 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\tconfirmed\x18\x03 \x03(\tR\tconfirmed\"_\n" +
 	"\rPlaintextRule\x123\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1d.dona.v1.CallerList.PlaintextR\x05state\x12\x19\n" +
-	"\bby_admin\x18\x02 \x01(\bR\abyAdmin\"\xa1\x02\n" +
+	"\bby_admin\x18\x02 \x01(\bR\abyAdmin\"\xb5\x02\n" +
 	"\aTcpRule\x12>\n" +
 	"\tprimaries\x18\x01 \x03(\v2 .state.v1.TcpRule.PrimariesEntryR\tprimaries\x12\x16\n" +
 	"\x06manual\x18\x02 \x01(\bR\x06manual\x12\x18\n" +
 	"\aenabled\x18\x03 \x01(\bR\aenabled\x12\x14\n" +
 	"\x05epoch\x18\x04 \x01(\x04R\x05epoch\x12\x1a\n" +
 	"\bbalanced\x18\x05 \x01(\bR\bbalanced\x12\x19\n" +
-	"\bby_probe\x18\x06 \x01(\bR\abyProbe\x1aW\n" +
+	"\bby_probe\x18\x06 \x01(\bR\abyProbe\x12\x12\n" +
+	"\x04lost\x18\a \x01(\bR\x04lost\x1aW\n" +
 	"\x0ePrimariesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
 	"\x05value\x18\x02 \x01(\v2\x19.state.v1.PrimaryEndpointR\x05value:\x028\x01\"9\n" +
