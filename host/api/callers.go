@@ -55,7 +55,7 @@ func (s *sharingServer) WatchCallers(req *donav1.WatchCallersRequest, stream don
 	if err != nil {
 		return err
 	}
-	port, portStale, err := s.c.ports.read(ctx, s.c.Store, req.Service, s.c.Plane.PortRules)
+	port, portStale, err := s.c.ports.read(ctx, s.c.Store, req.Service, s.c.Plane.Connections.PortRules)
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/host/residency/callerledger"
 	"github.com/dodona-project/dodona/host/residency/regions"
 	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -67,7 +68,7 @@ func (s *ControlPlane) connectionWarning(ctx context.Context, beat *donav1.Endpo
 		return ""
 	}
 	_ = s.Store.View(ctx, func(tx store.ReadTx) (err error) {
-		warning, err = service.ConnectionWarning(tx, beat)
+		warning, err = connections.Warning(tx, beat)
 		return err
 	})
 	return warning

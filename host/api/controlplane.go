@@ -22,6 +22,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/rollout"
 	"github.com/dodona-project/dodona/host/residency/callerledger"
 	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/service/reports"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/snapshot"
@@ -75,7 +76,7 @@ type ControlPlane struct {
 
 	watches  watches
 	sharings lastRead[*donav1.SharedService]
-	ports    lastRead[service.PortRules]
+	ports    lastRead[connections.PortRules]
 	ingress  ingressFeed
 	xds      xds.Server
 }

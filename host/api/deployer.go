@@ -41,7 +41,7 @@ func (s *ControlPlane) authorizeProbe(ctx context.Context, req *donav1.SetServic
 		return nil
 	}
 	return s.Store.View(ctx, func(tx store.ReadTx) error {
-		rules, err := s.Plane.PortRules(tx, req.Service)
+		rules, err := s.Plane.Connections.PortRules(tx, req.Service)
 		if err != nil || rules.Plaintext != donav1.CallerList_PLAINTEXT_FORBIDDEN {
 			return err
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/protocol"
 )
@@ -168,7 +169,7 @@ func (s *ControlPlane) EndShutOut(ctx context.Context) error {
 // readWatchedRules updates the rules of the watched services, and returns their sharing rules. It
 // returns nil if the store fails.
 func (s *ControlPlane) readWatchedRules(ctx context.Context) (shared map[string]*donav1.SharedService) {
-	var ports map[string]service.PortRules
+	var ports map[string]connections.PortRules
 	var revision uint64
 	s.sharings.begin()
 	s.ports.begin()
@@ -176,10 +177,10 @@ func (s *ControlPlane) readWatchedRules(ctx context.Context) (shared map[string]
 		revision = tx.Revision()
 		// A watch that is not in these lists reads its rules at this revision or a later one.
 		watched, served := s.watches.services(false), s.watches.services(true)
-		if err := cmp.Or(s.Plane.FetchShared(tx, watched), s.Plane.FetchPortRules(tx, served)); err != nil {
+		if err := cmp.Or(s.Plane.FetchShared(tx, watched), service.FetchPortRules(tx, served)); err != nil {
 			return err
 		}
-		shared, ports = readEach(tx, watched, s.Plane.Shared), readEach(tx, served, s.Plane.PortRules)
+		shared, ports = readEach(tx, watched, s.Plane.Shared), readEach(tx, served, s.Plane.Connections.PortRules)
 		return nil
 	}); err != nil {
 		return nil

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/flagrule"
@@ -42,7 +43,7 @@ func (a *Applier) load(tx store.ReadTx, name string) (*state, error) {
 	s.exists, errs[0] = a.Plane.Exists(tx, name)
 	s.policy, errs[1] = a.Plane.Policy(tx, name)
 	s.hold, errs[7] = a.Plane.HoldSetting(tx, name)
-	s.plaintext, errs[8] = a.Plane.PlaintextSetting(tx, name)
+	s.plaintext, errs[8] = connections.PlaintextSetting(tx, name)
 	states, err := flags.States(tx, name)
 	for _, f := range states {
 		s.flags, s.infos[f.Rule.Flag] = append(s.flags, f.Rule), f.Info

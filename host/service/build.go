@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/host/healthcheck/lastresort"
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/residency/regions"
+	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/snapshot"
@@ -88,7 +89,7 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 	if err := p.readRest(tx, service, next); err != nil {
 		return nil, err
 	}
-	if next.connections, err = loadConnections(tx, service); err != nil {
+	if next.connections, err = connections.Load(tx, service); err != nil {
 		return nil, err
 	}
 	var changes changeSet
@@ -122,7 +123,7 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 func (p *Plane) finish(tx store.ReadTx, s *Snapshot) error {
 	route := p.addLastResort
 	if s.connections.GetTcp() != nil {
-		route = p.keepPrimary
+		route = keepPrimary
 	}
 	if err := route(tx, s); err != nil {
 		return err
@@ -156,7 +157,7 @@ func prefetchBuild(tx store.ReadTx, service string, previous *Snapshot) (err err
 	if previous == nil {
 		return nil
 	}
-	keys := []string{regions.Key, headKey(service), urgentKey(service), removedKey(service), weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastresort.Key(service), templateKey(service), variantsKey(service), connectionsKey(service)}
+	keys := []string{regions.Key, headKey(service), urgentKey(service), removedKey(service), weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastresort.Key(service), templateKey(service), variantsKey(service), connections.Key(service)}
 	if previous.large {
 		keys = append(keys, journalKey(service))
 	} else {
@@ -227,7 +228,7 @@ func messages[M proto.Message](items []*item[M]) []M {
 
 func (p *Plane) readRest(tx store.ReadTx, service string, s *Snapshot) error {
 	config := s.Config
-	if _, err := tx.GetMany(weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastresort.Key(service), templateKey(service), variantsKey(service), connectionsKey(service)); err != nil {
+	if _, err := tx.GetMany(weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastresort.Key(service), templateKey(service), variantsKey(service), connections.Key(service)); err != nil {
 		return err // one round trip; what follows finds them read
 	}
 	var head statev1.ServiceHead

@@ -13,6 +13,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -57,10 +58,10 @@ func (w *world) allowPlaintext(allowed bool) error {
 	return w.setPolicy(&donav1.SetServicePolicyRequest{Plaintext: &allowed})
 }
 
-func (w *world) portRules() (rules service.PortRules) {
+func (w *world) portRules() (rules connections.PortRules) {
 	w.tb.Helper()
 	w.view(func(tx store.ReadTx) (err error) {
-		rules, err = w.plane.PortRules(tx, "web")
+		rules, err = w.plane.Connections.PortRules(tx, "web")
 		return err
 	})
 	return rules

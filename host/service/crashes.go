@@ -62,7 +62,7 @@ const (
 
 // noteDeparture records that an endpoint stops serving, unless it already had.
 func (p *Plane) noteDeparture(tx store.Tx, service string, was *statev1.EndpointState, how departure) error {
-	if !live(was) {
+	if !stored.Live(was) {
 		return nil
 	}
 	return p.editCrashes(tx, service, func(log *statev1.Crashes, canary string) {
@@ -104,7 +104,7 @@ func (p *Plane) noteUpdate(tx store.Tx, service string, was, next *statev1.Endpo
 		return err
 	}
 	switch {
-	case next.Failed && (was == nil || live(was) || starting(was)):
+	case next.Failed && (was == nil || stored.Live(was) || starting(was)):
 		return p.noteDeparture(tx, service, &statev1.EndpointState{Endpoint: next.Endpoint, Failure: next.Failure}, crashed)
 	case next.Draining:
 		return p.noteDeparture(tx, service, was, drained)
@@ -116,7 +116,7 @@ func (p *Plane) noteUpdate(tx store.Tx, service string, was, next *statev1.Endpo
 // now has the endpoint's ID, and was not if the same process is back.
 func (p *Plane) noteRegistration(tx store.Tx, service string, previous *statev1.Lease, was, next *statev1.EndpointState) error {
 	// Mass-failure protection keeps the lease of a broken stream, detached.
-	if live(was) && previous.GetDetached() && !previous.GetRemembered() && was.InstanceId != next.InstanceId {
+	if stored.Live(was) && previous.GetDetached() && !previous.GetRemembered() && was.InstanceId != next.InstanceId {
 		return cmp.Or(p.noteDeparture(tx, service, was, crashed), p.noteStarting(tx, service, was, next))
 	}
 	if err := p.noteUpdate(tx, service, was, next); err != nil || was != nil || next.Failed || next.InstanceId == 0 {

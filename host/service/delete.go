@@ -10,6 +10,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/callerhealth"
 	"github.com/dodona-project/dodona/host/release/pages"
 	"github.com/dodona-project/dodona/host/release/records"
+	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/snapshot/watchers"
@@ -57,11 +58,11 @@ func (p *Plane) CheckDelete(tx store.ReadTx, service string, admin bool) error {
 	if err != nil {
 		return err
 	}
-	connections, err := loadConnections(tx, service)
+	connection, err := connections.Load(tx, service)
 	if err != nil {
 		return err
 	}
-	forbidden := forbidsPlaintext(connections) && connections.Plaintext.ByAdmin
+	forbidden := connections.ForbidsPlaintext(connection) && connection.Plaintext.ByAdmin
 	adminPolicy := policy.Residency != nil || policy.AuditPerBatch || policy.CrossBoundary
 	adminRules := shared != nil || len(ingress) > 0
 	if !admin && forbidden {
@@ -121,7 +122,7 @@ func deleteSettings(tx store.Tx, service string) error {
 	if _, err := dropSilent(tx, service, func(*statev1.SilentEndpoint) bool { return true }); err != nil {
 		return err
 	}
-	for _, key := range []func(string) string{urgentKey, removedKey, weightsKey, quarantineKey, policyKey, planKey, planningKey, zonesKey, crashesKey, lastresort.Key, sharedKey, connectionsKey, probeNoticeKey, plaintextCallersKey, templateKey, variantsKey, pages.Key, records.AppErrorsKey} {
+	for _, key := range []func(string) string{urgentKey, removedKey, weightsKey, quarantineKey, policyKey, planKey, planningKey, zonesKey, crashesKey, lastresort.Key, sharedKey, connections.Key, connections.ProbeNoticeKey, connections.PlaintextCallersKey, templateKey, variantsKey, pages.Key, records.AppErrorsKey} {
 		if err := tx.Delete(key(service)); err != nil {
 			return err
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/healthcheck/lastresort"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/residency/regions"
+	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
@@ -50,7 +51,7 @@ type origin struct {
 func prefetchEndpoint(tx store.Tx, lease *statev1.Lease, beat *donav1.EndpointHeartbeat) error {
 	service := lease.Scope
 	_, err := tx.GetMany(endpointKey(service, lease.Id), headKey(service), regions.Key, weightsKey(service), policyKey(service),
-		lastresort.Key(service), templateKey(service), connectionsKey(service), addressKey(beat.Address))
+		lastresort.Key(service), templateKey(service), connections.Key(service), addressKey(beat.Address))
 	return err
 }
 
@@ -70,7 +71,7 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 	if version != 0 && !damaged && old.Source != source {
 		return refusal.New(refusal.AlreadyExists, "a controller and another registrant both use this endpoint ID; choose another ID")
 	}
-	lacksMTLS, err := p.connections(tx, lease.Scope).admit(beat, source, &old, previous)
+	lacksMTLS, err := p.Connections.Edit(tx, lease.Scope).Admit(beat, source, &old, previous)
 	if err != nil {
 		return err
 	}
@@ -87,7 +88,7 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 	if err := p.registerInspect(tx, lease.Scope, beat); err != nil {
 		return err
 	}
-	if err := notePlaintextCallers(tx, lease.Scope, beat.PlaintextCallers); err != nil {
+	if err := connections.NotePlaintextCallers(tx, lease.Scope, beat.PlaintextCallers); err != nil {
 		return err
 	}
 	if err := reportErrors(tx, lease.Scope, beat.Variant, beat.Errors, !beat.Reconnected); err != nil {
@@ -161,7 +162,7 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 	c := endpointChange(was, next)
 	c.recount = damaged
 	needsDecision := !sameConnections || beat.Tcp && !same
-	if live(next) && needsDecision {
+	if stored.Live(next) && needsDecision {
 		c.arrival = next // also if it replaces a live endpoint
 	}
 	c.running = beat.Reconnected || from.after == 0 // the latter: a controller lists a service for the first time
@@ -253,17 +254,17 @@ func endpointChange(from, to *statev1.EndpointState) change {
 		c.bytes += endpointBytes(to.Endpoint)
 	}
 	// What clients must stop using soon, they hear of soon.
-	c.removal = live(from) && !live(to) || lastResortCause(from) != 0 && lastResortCause(to) == 0 && !live(to)
-	if live(to) && !live(from) {
+	c.removal = stored.Live(from) && !stored.Live(to) || lastResortCause(from) != 0 && lastResortCause(to) == 0 && !stored.Live(to)
+	if stored.Live(to) && !stored.Live(from) {
 		c.arrival = to
 	}
 	c.cell = func(head *statev1.ServiceHead) {
-		if live(from) {
+		if stored.Live(from) {
 			if at := cell(head, from.Endpoint.Variant, from.Endpoint.Region); at.Live > 0 {
 				at.Live--
 			}
 		}
-		if live(to) {
+		if stored.Live(to) {
 			cell(head, to.Endpoint.Variant, to.Endpoint.Region).Live++
 		}
 	}
@@ -277,13 +278,6 @@ func unseen(a, b *statev1.EndpointState) bool {
 	sameListing := a.Out == b.Out && sameExclusion && starting(a) == starting(b)
 	sameEntry := a.Out || a.Draining == b.Draining && proto.Equal(a.Endpoint, b.Endpoint)
 	return sameListing && sameEntry && lastResortCause(a) == lastResortCause(b)
-}
-
-// live reports whether an endpoint may be picked: it is there, does not drain, and
-// neither its checks, its address nor a lack of mTLS keep it out.
-func live(e *statev1.EndpointState) bool {
-	excluded := e.GetOut() || e.GetMisplaced() || e.GetLacksMtls()
-	return e != nil && !e.Draining && !excluded
 }
 
 // weigh computes an endpoint's lb_weight from its lease and what was reported of

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
@@ -39,7 +40,7 @@ func (p *Plane) BeatSteady(tx store.Tx, lease *statev1.Lease, payload proto.Mess
 	if err := reportErrors(tx, lease.Scope, old.Endpoint.GetVariant(), beat.Errors, false); err != nil {
 		return false, err
 	}
-	if err := notePlaintextCallers(tx, lease.Scope, beat.PlaintextCallers); err != nil {
+	if err := connections.NotePlaintextCallers(tx, lease.Scope, beat.PlaintextCallers); err != nil {
 		return false, err
 	}
 	// Most heartbeats change nothing, so compare before copying the record.

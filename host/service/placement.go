@@ -131,7 +131,7 @@ func (p *Plane) PlaceEndpoints(ctx context.Context) error {
 		if err := corruption.Ignore(p.placeService(ctx, service)); err != nil {
 			return err
 		}
-		if err := corruption.Ignore(p.placePrimaries(ctx, service)); err != nil {
+		if err := corruption.Ignore(p.Connections.PlacePrimaries(ctx, p.store, service)); err != nil {
 			return err
 		}
 	}

@@ -25,6 +25,7 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/residency/regions"
+	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/snapshot"
@@ -36,7 +37,8 @@ import (
 // Plane reads and writes the service plane's records. It is safe
 // for concurrent use.
 type Plane struct {
-	Flags *flags.Manager // has the plane's store and audit log
+	Flags       *flags.Manager // has the plane's store and audit log
+	Connections *connections.Manager
 
 	store store.Store
 	audit *audit.Log
@@ -49,6 +51,7 @@ type Plane struct {
 func New(st store.Store, log *audit.Log, hostID string) *Plane {
 	p := &Plane{store: st, audit: log, host: "host:" + hostID, endpoints: new(cache[endpointList])}
 	p.Flags = flags.New(st, log, flagServices{p})
+	p.Connections = connections.New(connectionServices{p}, log, p.host)
 	return p
 }
 
@@ -167,7 +170,7 @@ func (p *Plane) touch(tx store.Tx, service string, c change) error {
 	if err := store.Save(tx, headKey(service), &head); err != nil || c.arrival == nil {
 		return err
 	}
-	if tcp, err := p.connections(tx, service).arrive(c.arrival, served); err != nil || tcp {
+	if tcp, err := p.Connections.Edit(tx, service).Arrive(c.arrival, served); err != nil || tcp {
 		return err
 	}
 	return p.holdArrival(tx, service, &head, c.arrival.Endpoint.Variant, fresh)

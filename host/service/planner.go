@@ -176,7 +176,7 @@ func (s *planSource) Read(ctx context.Context, service string, freshLoad bool) (
 			return err
 		}
 		for _, e := range endpoints {
-			if live(e.message) {
+			if stored.Live(e.message) {
 				in.Candidates = append(in.Candidates, candidate(e.id, e.message, loads[e.id], tx.Now()))
 			}
 		}

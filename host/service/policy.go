@@ -16,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/planner"
+	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 )
@@ -46,7 +47,7 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 		if err := p.putPolicy(tx, actor, req, away); err != nil {
 			return err
 		}
-		return p.connections(tx, req.Service).set(actor, req)
+		return p.Connections.Edit(tx, req.Service).Set(actor, req)
 	})
 }
 
@@ -92,7 +93,7 @@ func (p *Plane) putPolicy(tx store.Tx, actor string, req *donav1.SetServicePolic
 		return err
 	}
 	if slices.Contains(changed, "probe") || slices.Contains(changed, "probe_config") {
-		if err := tx.Put(probeNoticeKey(req.Service), []byte{1}); err != nil {
+		if err := tx.Put(connections.ProbeNoticeKey(req.Service), []byte{1}); err != nil {
 			return err
 		}
 	}
@@ -104,7 +105,7 @@ func (p *Plane) putPolicy(tx store.Tx, actor string, req *donav1.SetServicePolic
 		return err
 	}
 	if newRule {
-		if err := p.connections(tx, req.Service).settlePrimaries(); err != nil {
+		if err := p.Connections.Edit(tx, req.Service).SettlePrimaries(); err != nil {
 			return err
 		}
 	}
@@ -210,7 +211,7 @@ func checkPolicy(req *donav1.SetServicePolicyRequest) error {
 	if proto.Equal(req, &donav1.SetServicePolicyRequest{Service: req.Service}) {
 		return refusal.Field("residency", "and all other settings are unset: specify what to change")
 	}
-	if err := cmp.Or(checkReporters(req), checkPrimary(req)); err != nil {
+	if err := cmp.Or(checkReporters(req), connections.CheckPrimary(req)); err != nil {
 		return err
 	}
 	if ms, most := int64(req.GetUpstreamTimeoutMs()), limits.MaxUpstreamTimeout.Milliseconds(); ms > most {

@@ -33,7 +33,7 @@ func (p *Plane) recount(tx store.ReadTx, service string, head *statev1.ServiceHe
 		}
 		bytes += endpointBytes(ep.Endpoint)
 		at := cell(head, ep.Endpoint.Variant, ep.Endpoint.Region) // reports are of those that drain, too
-		if live(&ep) {
+		if stored.Live(&ep) {
 			at.Live++
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/cluster/rules"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -87,5 +88,5 @@ func describeIngress(_ string, kept *rules.Rule) string {
 	if rule == nil {
 		return "ingress rule " + kept.Name + " is deleted"
 	}
-	return fmt.Sprintf("ingress rule %s leads to %s in %s", kept.Name, rule.Service, cmp.Or(abridge(rule.AllowedRegions), "any region"))
+	return fmt.Sprintf("ingress rule %s leads to %s in %s", kept.Name, rule.Service, cmp.Or(stored.Abridge(rule.AllowedRegions), "any region"))
 }

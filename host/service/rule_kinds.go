@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -98,7 +97,7 @@ func describeResidency(service string, rule *rules.Rule) string {
 	case len(rule.Value) == 0 || proto.Unmarshal(rule.Value, &policy) != nil:
 		return service + " has no residency policy"
 	}
-	return fmt.Sprintf("the residency policy of %s allows %s", service, abridge(policy.AllowedRegions))
+	return fmt.Sprintf("the residency policy of %s allows %s", service, stored.Abridge(policy.AllowedRegions))
 }
 
 func readSharing(record store.Record) ([]*rules.Rule, error) {
@@ -127,18 +126,9 @@ func describeSharing(service string, rule *rules.Rule) string {
 	if proto.Unmarshal(rule.Value, &state) != nil || state.Shared == nil {
 		return service + " has no sharing list"
 	}
-	text := service + " is shared with " + abridge(state.Shared.Consumers)
+	text := service + " is shared with " + stored.Abridge(state.Shared.Consumers)
 	if allowed := state.Shared.AllowedRegions; len(allowed) > 0 {
-		text += " in " + abridge(allowed)
+		text += " in " + stored.Abridge(allowed)
 	}
 	return text
-}
-
-// abridge keeps a long list within the size of a warning.
-func abridge(names []string) string {
-	const shown = 5
-	if len(names) <= shown {
-		return strings.Join(names, ", ")
-	}
-	return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/dodona-project/dodona/host/healthcheck/lastresort"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/residency/regions"
+	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
@@ -70,7 +71,7 @@ func (p *Plane) syncService(tx store.Tx, req *donav1.SyncEndpointsRequest) (conf
 	if len(req.Put)+len(req.Remove) == 0 {
 		return nil, nil
 	}
-	keys := []string{regions.Key, headKey(req.Service), weightsKey(req.Service), policyKey(req.Service), lastresort.Key(req.Service), templateKey(req.Service), connectionsKey(req.Service)}
+	keys := []string{regions.Key, headKey(req.Service), weightsKey(req.Service), policyKey(req.Service), lastresort.Key(req.Service), templateKey(req.Service), connections.Key(req.Service)}
 	for _, e := range req.Put {
 		keys = append(keys, endpointKey(req.Service, e.Id), addressKey(e.Address))
 	}

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/release/pages"
+	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
@@ -33,7 +34,7 @@ func (p *Plane) Verify(tx store.ReadTx, service string) (records int, problems [
 		quarantineKey(service): new(statev1.Quarantine), policyKey(service): new(statev1.Policy),
 		planKey(service): new(statev1.PlanState), planningKey(service): new(statev1.Planning), zonesKey(service): new(statev1.CallerZones),
 		sharedKey(service): new(statev1.SharedState), templateKey(service): new(donav1.StartRolloutRequest),
-		connectionsKey(service): new(statev1.Connections), plaintextCallersKey(service): new(statev1.PlaintextCallers),
+		connections.Key(service): new(statev1.Connections), connections.PlaintextCallersKey(service): new(statev1.PlaintextCallers),
 		variantsKey(service): new(statev1.VariantHistory), pages.Key(service): new(statev1.RememberedPages),
 	} {
 		v.read(key, m)

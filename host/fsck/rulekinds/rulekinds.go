@@ -17,7 +17,7 @@ func All(plane *service.Plane, log *audit.Log) rules.Kinds {
 		boundaries.RegionRules(log),
 		plane.ResidencyRules(),
 		plane.SharingRules(),
-		plane.ConnectionRules(),
+		plane.Connections.Rules(),
 		plane.IngressRules(),
 		plane.Flags.ServerOnlyRules(),
 		identity.RevocationRules(log),

@@ -1,4 +1,4 @@
-package service
+package connections
 
 import (
 	"cmp"
@@ -20,9 +20,9 @@ const (
 	tcpRuleName       = "tcp"
 )
 
-// ConnectionRules lets the hosts keep a copy of each service's plaintext setting and primaries.
-func (p *Plane) ConnectionRules() rules.Kind {
-	return rules.Kind{Key: connectionsKey("*"), Subjects: listedServices, Read: readConnections, Restore: p.restoreConnections, Describe: describeConnections}
+// Rules lets the hosts keep a copy of each service's plaintext setting and primaries.
+func (m *Manager) Rules() rules.Kind {
+	return rules.Kind{Key: Key("*"), Subjects: m.services.List, Read: readConnections, Restore: m.restore, Describe: describeConnections}
 }
 
 // readConnections gives the rules no time. What a registration decides in a store that has lost
@@ -56,8 +56,8 @@ func putRule(record *statev1.Connections, rule *rules.Rule) error {
 	return nil
 }
 
-func (p *Plane) restoreConnections(tx store.Tx, actor, service string, lost []*rules.Rule) error {
-	c := p.connections(tx, service)
+func (m *Manager) restore(tx store.Tx, actor, service string, lost []*rules.Rule) error {
+	c := m.Edit(tx, service)
 	record, err := c.loadOrReplace()
 	if err != nil {
 		return err
@@ -76,7 +76,7 @@ func (p *Plane) restoreConnections(tx store.Tx, actor, service string, lost []*r
 	if err != nil || proto.Equal(before.Tcp, record.Tcp) {
 		return err
 	}
-	return p.audit.Append(tx, service, audit.Entry{Kind: "primary.set", Actor: actor, Detail: map[string]string{
+	return m.audit.Append(tx, service, audit.Entry{Kind: "primary.set", Actor: actor, Detail: map[string]string{
 		"endpoint_id": audit.Value(allPrimaries(record.Tcp)), "previous": audit.Value(allPrimaries(before.Tcp)), "reason": rules.RestoreReason,
 	}})
 }
@@ -94,12 +94,12 @@ func describeConnections(service string, rule *rules.Rule) string {
 	var record statev1.Connections
 	_ = putRule(&record, rule) // a corrupt value reads as an empty rule
 	switch {
-	case forbidsPlaintext(&record):
+	case ForbidsPlaintext(&record):
 		return service + " forbids plaintext"
 	case rule.Name == plaintextRuleName:
 		return service + " does not forbid plaintext"
 	case len(record.Tcp.GetPrimaries()) == 0:
 		return service + " has no primary"
 	}
-	return "the primary of " + service + " is " + abridge(allPrimaries(record.Tcp))
+	return "the primary of " + service + " is " + stored.Abridge(allPrimaries(record.Tcp))
 }

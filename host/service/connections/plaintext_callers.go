@@ -1,4 +1,4 @@
-package service
+package connections
 
 import (
 	"cmp"
@@ -22,10 +22,11 @@ const (
 	plaintextCallerActive = 10 * time.Minute
 )
 
-func plaintextCallersKey(service string) string { return "svc/" + service + "/plaintext" }
+// PlaintextCallersKey names the record of the addresses that have called without mTLS.
+func PlaintextCallersKey(service string) string { return "svc/" + service + "/plaintext" }
 
-// notePlaintextCallers records the addresses that an endpoint has served without mTLS.
-func notePlaintextCallers(tx store.Tx, service string, addresses []string) error {
+// NotePlaintextCallers records the addresses that an endpoint has served without mTLS.
+func NotePlaintextCallers(tx store.Tx, service string, addresses []string) error {
 	if len(addresses) == 0 {
 		return nil
 	}
@@ -47,7 +48,7 @@ func notePlaintextCallers(tx store.Tx, service string, addresses []string) error
 	if !changed {
 		return nil
 	}
-	return store.Save(tx, plaintextCallersKey(service), record)
+	return store.Save(tx, PlaintextCallersKey(service), record)
 }
 
 // makeRoom reports whether the list can take another address, and may drop the oldest for that.
@@ -67,7 +68,7 @@ func makeRoom(record *statev1.PlaintextCallers, nowMS int64) bool {
 // loadPlaintextCallers omits what has expired.
 func loadPlaintextCallers(tx store.ReadTx, service string) (*statev1.PlaintextCallers, error) {
 	record := &statev1.PlaintextCallers{}
-	_, err := stored.LoadDerived(tx, plaintextCallersKey(service), record)
+	_, err := stored.LoadDerived(tx, PlaintextCallersKey(service), record)
 	if record.SeenMs == nil {
 		record.SeenMs = map[string]int64{}
 	}
@@ -79,7 +80,8 @@ func loadPlaintextCallers(tx store.ReadTx, service string) (*statev1.PlaintextCa
 	return record, err
 }
 
-func addPlaintextCallers(tx store.ReadTx, service string, status *donav1.ConnectionStatus) error {
+// AddPlaintextCallers lists them in a status.
+func AddPlaintextCallers(tx store.ReadTx, service string, status *donav1.ConnectionStatus) error {
 	record, err := loadPlaintextCallers(tx, service)
 	for address, ms := range record.SeenMs {
 		status.PlaintextCallers = append(status.PlaintextCallers, &donav1.PlaintextCaller{Address: address, LastSeenUnixMs: ms})

@@ -1,4 +1,4 @@
-package service
+package connections
 
 import (
 	"cmp"
@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/dodona-project/dodona/host/residency/regions"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -18,30 +19,19 @@ type PortRules struct {
 	HealthRequests []*donav1.HealthRequest
 }
 
-// probeNoticeKey is written when a service's probe changes, because the hosts watch only
-// [SharedPrefix] for their servers. Its value means nothing.
-func probeNoticeKey(service string) string { return sharedKey(service) + "/probe" }
-
-// FetchPortRules reads in one round trip what PortRules requires for some services.
-func (p *Plane) FetchPortRules(tx store.ReadTx, services []string) error {
-	var keys []string
-	for _, service := range services {
-		keys = append(keys, connectionsKey(service), headKey(service), policyKey(service))
-	}
-	_, err := tx.GetMany(keys...)
-	return err
-}
+// ProbeNoticeKey is written when a service's probe changes, because the hosts watch only the prefix
+// of [Key] for their servers. Its value means nothing.
+func ProbeNoticeKey(service string) string { return "shared/" + service + "/probe" }
 
 // PortRules also works for a service that does not exist. A corrupt head or policy opens nothing.
-func (p *Plane) PortRules(tx store.ReadTx, service string) (PortRules, error) {
-	var head statev1.ServiceHead
+func (m *Manager) PortRules(tx store.ReadTx, service string) (PortRules, error) {
 	var policy statev1.Policy
-	record, err := loadConnections(tx, service)
-	_, headErr := stored.LoadDerived(tx, headKey(service), &head)
-	_, policyErr := stored.LoadDerived(tx, policyKey(service), &policy)
+	record, err := Load(tx, service)
+	served, headErr := m.services.HasServed(tx, service)
+	_, policyErr := stored.LoadDerived(tx, regions.PolicyKey(service), &policy)
 	rules := PortRules{Plaintext: record.Plaintext.GetState()}
 	// Its first endpoint with mTLS must know this before it registers, which is when it is stored.
-	if record.Plaintext == nil && hasServed(&head) {
+	if record.Plaintext == nil && served {
 		rules.Plaintext = plaintextAllowed
 	}
 	if record.Tcp == nil {

@@ -1,4 +1,4 @@
-package service
+package connections
 
 import (
 	"cmp"
@@ -6,13 +6,14 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/service/flags"
+	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // admitTCP makes a service a TCP service with its first such endpoint.
-func (c connectionEditor) admitTCP(record *statev1.Connections, beat *donav1.EndpointHeartbeat, old *statev1.EndpointState, previous *statev1.Lease) error {
+func (c Editor) admitTCP(record *statev1.Connections, beat *donav1.EndpointHeartbeat, old *statev1.EndpointState, previous *statev1.Lease) error {
 	// Two databases with one ID would take turns as the primary.
 	connected := previous != nil && !previous.Detached
 	another := old.InstanceId != beat.InstanceId && old.Endpoint.GetAddress() != beat.Address
@@ -44,30 +45,30 @@ func (c connectionEditor) admitTCP(record *statev1.Connections, beat *donav1.End
 
 // checkConversion rejects a TCP endpoint for a service that still routes requests. manual says that
 // another endpoint may be the database that has served.
-func (c connectionEditor) checkConversion(beat *donav1.EndpointHeartbeat) (manual bool, err error) {
+func (c Editor) checkConversion(beat *donav1.EndpointHeartbeat) (manual bool, err error) {
 	others, othersErr := c.otherEndpoints(beat.EndpointId, false)
 	peers, peersErr := c.otherEndpoints(beat.EndpointId, true)
 	rules, flagsErr := flags.Rules(c.tx, c.service)
-	weights, _, err := c.plane.Weights(c.tx, c.service)
+	weights, inRollout, err := c.manager.services.Weights(c.tx, c.service)
 	if err := cmp.Or(othersErr, peersErr, flagsErr, err); err != nil {
 		return false, err
 	}
 	routing := slices.IndexFunc(rules, flagrule.Routes)
 	switch {
 	case len(others) > 0:
-		return false, refusal.Field("tcp", "is set, but service %s has endpoints without it (%s): use another service name or, to make it a TCP service, stop them first", c.service, abridge(others))
+		return false, refusal.Field("tcp", "is set, but service %s has endpoints without it (%s): use another service name or, to make it a TCP service, stop them first", c.service, stored.Abridge(others))
 	case routing >= 0:
 		return false, refusal.Field("tcp", "is set, but service %s has the routing flag %s, which a TCP service cannot have: delete the flag first", c.service, rules[routing].Flag)
-	case previewTarget(weights) != nil:
+	case inRollout:
 		return false, refusal.Field("tcp", "is set, but service %s has a rollout in progress: abort it first", c.service)
 	}
-	manual = len(peers) > 0 || slices.ContainsFunc(weights.Weights, func(w *donav1.VariantWeight) bool { return w.Weight > 0 && w.Variant != beat.Variant })
+	manual = len(peers) > 0 || slices.ContainsFunc(weights, func(w *donav1.VariantWeight) bool { return w.Weight > 0 && w.Variant != beat.Variant })
 	return manual, nil
 }
 
 // admitHTTP rejects an endpoint without tcp, unless the service's TCP endpoints have all gone
 // without ever serving.
-func (c connectionEditor) admitHTTP(record *statev1.Connections, beat *donav1.EndpointHeartbeat, source string) error {
+func (c Editor) admitHTTP(record *statev1.Connections, beat *donav1.EndpointHeartbeat, source string) error {
 	others, err := c.otherEndpoints(beat.EndpointId, true)
 	if err != nil {
 		return err
@@ -83,11 +84,11 @@ func (c connectionEditor) admitHTTP(record *statev1.Connections, beat *donav1.En
 }
 
 // otherEndpoints lists the IDs of the endpoints of one kind, except one.
-func (c connectionEditor) otherEndpoints(except string, tcp bool) (ids []string, err error) {
-	endpoints, err := c.plane.endpointStates(c.tx, c.service)
+func (c Editor) otherEndpoints(except string, tcp bool) (ids []string, err error) {
+	endpoints, err := c.manager.services.Endpoints(c.tx, c.service)
 	for _, e := range endpoints {
-		if e.id != except && e.message.Tcp == tcp {
-			ids = append(ids, e.id)
+		if e.Endpoint.Id != except && e.Tcp == tcp {
+			ids = append(ids, e.Endpoint.Id)
 		}
 	}
 	return ids, err
