@@ -1864,8 +1864,11 @@ type EndpointHeartbeat struct {
 	// With tcp and mtls: the primaries that its port enforces. Unless it is one of them, it has closed
 	// its callers' sessions, and would refuse them after a restart.
 	AppliedPrimaries *PrimaryAssignment `protobuf:"bytes,32,opt,name=applied_primaries,json=appliedPrimaries,proto3" json:"applied_primaries,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// With tcp: an ID that the same server may have had before. If that is a primary, this endpoint
+	// becomes it. Only the first message counts.
+	FormerId      string `protobuf:"bytes,33,opt,name=former_id,json=formerId,proto3" json:"former_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EndpointHeartbeat) Reset() {
@@ -2120,6 +2123,13 @@ func (x *EndpointHeartbeat) GetAppliedPrimaries() *PrimaryAssignment {
 		return x.AppliedPrimaries
 	}
 	return nil
+}
+
+func (x *EndpointHeartbeat) GetFormerId() string {
+	if x != nil {
+		return x.FormerId
+	}
+	return ""
 }
 
 // The uncaught errors that an application has printed since it was started.
@@ -8709,21 +8719,23 @@ func (x *SetSharedServiceRequest) GetDelete() bool {
 
 // Absent or empty fields keep their values.
 type SetServicePolicyRequest struct {
-	state             protoimpl.MessageState `protogen:"open.v1"`
-	Service           string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	Residency         *ResidencyPolicy       `protobuf:"bytes,2,opt,name=residency,proto3" json:"residency,omitempty"`
-	Strategy          string                 `protobuf:"bytes,3,opt,name=strategy,proto3" json:"strategy,omitempty"` // strategy plugin; "default" = back to the default
-	StrategyConfig    *structpb.Struct       `protobuf:"bytes,4,opt,name=strategy_config,json=strategyConfig,proto3" json:"strategy_config,omitempty"`
-	Probe             string                 `protobuf:"bytes,5,opt,name=probe,proto3" json:"probe,omitempty"` // probe plugin for this service's endpoints; "none" = stop probing
-	ProbeConfig       *structpb.Struct       `protobuf:"bytes,6,opt,name=probe_config,json=probeConfig,proto3" json:"probe_config,omitempty"`
-	ClearResidency    bool                   `protobuf:"varint,7,opt,name=clear_residency,json=clearResidency,proto3" json:"clear_residency,omitempty"`
-	HoldNewVariants   *bool                  `protobuf:"varint,8,opt,name=hold_new_variants,json=holdNewVariants,proto3,oneof" json:"hold_new_variants,omitempty"`        // false lets all variants share the traffic while there are no weights
-	AuditPerBatch     *bool                  `protobuf:"varint,9,opt,name=audit_per_batch,json=auditPerBatch,proto3,oneof" json:"audit_per_batch,omitempty"`              // audit each client report separately instead of one summary per interval
-	LastResort        *bool                  `protobuf:"varint,10,opt,name=last_resort,json=lastResort,proto3,oneof" json:"last_resort,omitempty"`                        // false = fail a request that has no eligible or standby endpoint
-	Reporters         []string               `protobuf:"bytes,11,rep,name=reporters,proto3" json:"reporters,omitempty"`                                                   // the caller services whose reports count toward rollouts; replaces the list
-	ClearReporters    bool                   `protobuf:"varint,12,opt,name=clear_reporters,json=clearReporters,proto3" json:"clear_reporters,omitempty"`                  // count the reports of all callers
-	UpstreamTimeoutMs *uint32                `protobuf:"varint,13,opt,name=upstream_timeout_ms,json=upstreamTimeoutMs,proto3,oneof" json:"upstream_timeout_ms,omitempty"` // how long dona proxy waits for an endpoint, at most 24 h; 0 = the proxy's default
-	CrossBoundary     *bool                  `protobuf:"varint,14,opt,name=cross_boundary,json=crossBoundary,proto3,oneof" json:"cross_boundary,omitempty"`               // callers inside a boundary may use endpoints outside it; requires the admin role
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Service   string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Residency *ResidencyPolicy       `protobuf:"bytes,2,opt,name=residency,proto3" json:"residency,omitempty"`
+	// The strategy plugin; "default" = back to the default. For a TCP service, a strategy starts balancing
+	// and "default" ends it, both of which require the admin role.
+	Strategy          string           `protobuf:"bytes,3,opt,name=strategy,proto3" json:"strategy,omitempty"`
+	StrategyConfig    *structpb.Struct `protobuf:"bytes,4,opt,name=strategy_config,json=strategyConfig,proto3" json:"strategy_config,omitempty"`
+	Probe             string           `protobuf:"bytes,5,opt,name=probe,proto3" json:"probe,omitempty"` // probe plugin for this service's endpoints; "none" = stop probing
+	ProbeConfig       *structpb.Struct `protobuf:"bytes,6,opt,name=probe_config,json=probeConfig,proto3" json:"probe_config,omitempty"`
+	ClearResidency    bool             `protobuf:"varint,7,opt,name=clear_residency,json=clearResidency,proto3" json:"clear_residency,omitempty"`
+	HoldNewVariants   *bool            `protobuf:"varint,8,opt,name=hold_new_variants,json=holdNewVariants,proto3,oneof" json:"hold_new_variants,omitempty"`        // false lets all variants share the traffic while there are no weights
+	AuditPerBatch     *bool            `protobuf:"varint,9,opt,name=audit_per_batch,json=auditPerBatch,proto3,oneof" json:"audit_per_batch,omitempty"`              // audit each client report separately instead of one summary per interval
+	LastResort        *bool            `protobuf:"varint,10,opt,name=last_resort,json=lastResort,proto3,oneof" json:"last_resort,omitempty"`                        // false = fail a request that has no eligible or standby endpoint
+	Reporters         []string         `protobuf:"bytes,11,rep,name=reporters,proto3" json:"reporters,omitempty"`                                                   // the caller services whose reports count toward rollouts; replaces the list
+	ClearReporters    bool             `protobuf:"varint,12,opt,name=clear_reporters,json=clearReporters,proto3" json:"clear_reporters,omitempty"`                  // count the reports of all callers
+	UpstreamTimeoutMs *uint32          `protobuf:"varint,13,opt,name=upstream_timeout_ms,json=upstreamTimeoutMs,proto3,oneof" json:"upstream_timeout_ms,omitempty"` // how long dona proxy waits for an endpoint, at most 24 h; 0 = the proxy's default
+	CrossBoundary     *bool            `protobuf:"varint,14,opt,name=cross_boundary,json=crossBoundary,proto3,oneof" json:"cross_boundary,omitempty"`               // callers inside a boundary may use endpoints outside it; requires the admin role
 	// Whether the service accepts plaintext; requires the admin role. False is rejected while an endpoint
 	// that has traffic lacks mTLS.
 	Plaintext *bool `protobuf:"varint,15,opt,name=plaintext,proto3,oneof" json:"plaintext,omitempty"`
@@ -8731,7 +8743,7 @@ type SetServicePolicyRequest struct {
 	// and of the other callers of the endpoint that it replaces.
 	Primary string `protobuf:"bytes,16,opt,name=primary,proto3" json:"primary,omitempty"`
 	// With primary: change it only for the callers in this region's boundary or, if the region is in
-	// none, for the callers outside every boundary.
+	// none, for the callers outside every boundary. Only this gives them an endpoint inside a boundary.
 	PrimaryFor string `protobuf:"bytes,17,opt,name=primary_for,json=primaryFor,proto3" json:"primary_for,omitempty"`
 	// Whether the primary of a TCP service is the one endpoint that passes its probe; requires the admin role.
 	PrimaryByProbe *bool `protobuf:"varint,18,opt,name=primary_by_probe,json=primaryByProbe,proto3,oneof" json:"primary_by_probe,omitempty"`
@@ -12998,7 +13010,7 @@ var File_dona_v1_control_proto protoreflect.FileDescriptor
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a\x15dona/v1/sharing.proto\x1a google/protobuf/field_mask.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
-	"\x05Empty\"\xff\b\n" +
+	"\x05Empty\"\x9c\t\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
@@ -13035,7 +13047,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x11plaintext_callers\x18\x1d \x03(\tR\x10plaintextCallers\x12\x1b\n" +
 	"\thas_tests\x18\x1e \x01(\bR\bhasTests\x12\x18\n" +
 	"\areplica\x18\x1f \x01(\bR\areplica\x12G\n" +
-	"\x11applied_primaries\x18  \x01(\v2\x1a.dona.v1.PrimaryAssignmentR\x10appliedPrimaries\x1a9\n" +
+	"\x11applied_primaries\x18  \x01(\v2\x1a.dona.v1.PrimaryAssignmentR\x10appliedPrimaries\x12\x1b\n" +
+	"\tformer_id\x18! \x01(\tR\bformerId\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +

@@ -70,6 +70,8 @@ type ControlPlaneClient interface {
 	//   fields 1 to 6 (empty means unchanged) or has a utilization outside 0 to 1. The
 	//   lease ends. Also: tcp differs from the service's other endpoints, or a running TCP
 	//   endpoint at another address has this ID.
+	// - FAILED_PRECONDITION: a new TCP endpoint with former_id has the ID of one at another
+	//   address, whose lease has not ended yet. Register again.
 	// - ABORTED: a newer stream registered the same endpoint, or the lease expired.
 	//   Register again.
 	// - RESOURCE_EXHAUSTED: the endpoint, snapshot size or service limit is reached; or
@@ -323,7 +325,9 @@ type ControlPlaneClient interface {
 	//   is invalid; probe_config has no probe.
 	// - FAILED_PRECONDITION: hold_new_variants is set while several variants serve without
 	//   weights; plaintext is false while an endpoint without mTLS has traffic; primary is not
-	//   an eligible TCP endpoint that the callers may use.
+	//   an eligible TCP endpoint that the callers may use, or would give the callers outside
+	//   every boundary another primary than a boundary has; strategy is set for a TCP service
+	//   with both a primary and a replica.
 	// - RESOURCE_EXHAUSTED: the snapshot size or service limit is reached.
 	// - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
 	//   configuration.
@@ -751,6 +755,8 @@ type ControlPlaneServer interface {
 	//   fields 1 to 6 (empty means unchanged) or has a utilization outside 0 to 1. The
 	//   lease ends. Also: tcp differs from the service's other endpoints, or a running TCP
 	//   endpoint at another address has this ID.
+	// - FAILED_PRECONDITION: a new TCP endpoint with former_id has the ID of one at another
+	//   address, whose lease has not ended yet. Register again.
 	// - ABORTED: a newer stream registered the same endpoint, or the lease expired.
 	//   Register again.
 	// - RESOURCE_EXHAUSTED: the endpoint, snapshot size or service limit is reached; or
@@ -1004,7 +1010,9 @@ type ControlPlaneServer interface {
 	//   is invalid; probe_config has no probe.
 	// - FAILED_PRECONDITION: hold_new_variants is set while several variants serve without
 	//   weights; plaintext is false while an endpoint without mTLS has traffic; primary is not
-	//   an eligible TCP endpoint that the callers may use.
+	//   an eligible TCP endpoint that the callers may use, or would give the callers outside
+	//   every boundary another primary than a boundary has; strategy is set for a TCP service
+	//   with both a primary and a replica.
 	// - RESOURCE_EXHAUSTED: the snapshot size or service limit is reached.
 	// - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
 	//   configuration.

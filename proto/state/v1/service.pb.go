@@ -25,6 +25,60 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// What the callers outside every boundary may use.
+type TcpRule_Outside int32
+
+const (
+	TcpRule_OUTSIDE_UNSPECIFIED TcpRule_Outside = 0 // an earlier release wrote the rule; treated as kept until a host has reviewed it
+	TcpRule_OUTSIDE_RESTRICTED  TcpRule_Outside = 1 // no endpoint inside a boundary
+	TcpRule_OUTSIDE_GRANTED     TcpRule_Outside = 2 // an operator has chosen their primary for them, so it may be inside a boundary
+	// They keep a primary from an earlier release, although it is inside a boundary or a boundary has another.
+	TcpRule_OUTSIDE_KEPT TcpRule_Outside = 3
+)
+
+// Enum value maps for TcpRule_Outside.
+var (
+	TcpRule_Outside_name = map[int32]string{
+		0: "OUTSIDE_UNSPECIFIED",
+		1: "OUTSIDE_RESTRICTED",
+		2: "OUTSIDE_GRANTED",
+		3: "OUTSIDE_KEPT",
+	}
+	TcpRule_Outside_value = map[string]int32{
+		"OUTSIDE_UNSPECIFIED": 0,
+		"OUTSIDE_RESTRICTED":  1,
+		"OUTSIDE_GRANTED":     2,
+		"OUTSIDE_KEPT":        3,
+	}
+)
+
+func (x TcpRule_Outside) Enum() *TcpRule_Outside {
+	p := new(TcpRule_Outside)
+	*p = x
+	return p
+}
+
+func (x TcpRule_Outside) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (TcpRule_Outside) Descriptor() protoreflect.EnumDescriptor {
+	return file_state_v1_service_proto_enumTypes[0].Descriptor()
+}
+
+func (TcpRule_Outside) Type() protoreflect.EnumType {
+	return &file_state_v1_service_proto_enumTypes[0]
+}
+
+func (x TcpRule_Outside) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use TcpRule_Outside.Descriptor instead.
+func (TcpRule_Outside) EnumDescriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{11, 0}
+}
+
 type VariantRecord_Stage int32
 
 const (
@@ -61,11 +115,11 @@ func (x VariantRecord_Stage) String() string {
 }
 
 func (VariantRecord_Stage) Descriptor() protoreflect.EnumDescriptor {
-	return file_state_v1_service_proto_enumTypes[0].Descriptor()
+	return file_state_v1_service_proto_enumTypes[1].Descriptor()
 }
 
 func (VariantRecord_Stage) Type() protoreflect.EnumType {
-	return &file_state_v1_service_proto_enumTypes[0]
+	return &file_state_v1_service_proto_enumTypes[1]
 }
 
 func (x VariantRecord_Stage) Number() protoreflect.EnumNumber {
@@ -1035,15 +1089,18 @@ func (x *PlaintextRule) GetByAdmin() bool {
 type TcpRule struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// By the callers' region. The key "" stands for the regions without an entry.
-	Primaries     map[string]*PrimaryEndpoint `protobuf:"bytes,1,rep,name=primaries,proto3" json:"primaries,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Manual        bool                        `protobuf:"varint,2,opt,name=manual,proto3" json:"manual,omitempty"`                  // it is not known which endpoints have served, so only an operator chooses a primary
-	Enabled       bool                        `protobuf:"varint,3,opt,name=enabled,proto3" json:"enabled,omitempty"`                // always true, so that the rule's encoding is never empty
-	Epoch         uint64                      `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`                    // see dona.v1.PrimaryAssignment.epoch
-	Balanced      bool                        `protobuf:"varint,5,opt,name=balanced,proto3" json:"balanced,omitempty"`              // an admin has set a strategy, so the primaries are not used
-	ByProbe       bool                        `protobuf:"varint,6,opt,name=by_probe,json=byProbe,proto3" json:"by_probe,omitempty"` // the primaries follow the service's probe
-	Lost          bool                        `protobuf:"varint,7,opt,name=lost,proto3" json:"lost,omitempty"`                      // with manual: the store has lost data, so callers without an entry may have had a primary
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Primaries map[string]*PrimaryEndpoint `protobuf:"bytes,1,rep,name=primaries,proto3" json:"primaries,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Manual    bool                        `protobuf:"varint,2,opt,name=manual,proto3" json:"manual,omitempty"`                  // it is not known which endpoints have served, so only an operator chooses a primary
+	Enabled   bool                        `protobuf:"varint,3,opt,name=enabled,proto3" json:"enabled,omitempty"`                // always true, so that the rule's encoding is never empty
+	Epoch     uint64                      `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`                    // see dona.v1.PrimaryAssignment.epoch
+	Balanced  bool                        `protobuf:"varint,5,opt,name=balanced,proto3" json:"balanced,omitempty"`              // an admin has set a strategy, so the primaries are not used
+	ByProbe   bool                        `protobuf:"varint,6,opt,name=by_probe,json=byProbe,proto3" json:"by_probe,omitempty"` // the primaries follow the service's probe
+	Lost      bool                        `protobuf:"varint,7,opt,name=lost,proto3" json:"lost,omitempty"`                      // with manual: the store has lost data, so callers without an entry may have had a primary
+	// With balanced: the endpoints that are registered as replicas get the connections, and the others none.
+	BalancesReplicas bool            `protobuf:"varint,8,opt,name=balances_replicas,json=balancesReplicas,proto3" json:"balances_replicas,omitempty"`
+	Outside          TcpRule_Outside `protobuf:"varint,9,opt,name=outside,proto3,enum=state.v1.TcpRule_Outside" json:"outside,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *TcpRule) Reset() {
@@ -1123,6 +1180,20 @@ func (x *TcpRule) GetLost() bool {
 		return x.Lost
 	}
 	return false
+}
+
+func (x *TcpRule) GetBalancesReplicas() bool {
+	if x != nil {
+		return x.BalancesReplicas
+	}
+	return false
+}
+
+func (x *TcpRule) GetOutside() TcpRule_Outside {
+	if x != nil {
+		return x.Outside
+	}
+	return TcpRule_OUTSIDE_UNSPECIFIED
 }
 
 type PrimaryEndpoint struct {
@@ -1299,6 +1370,7 @@ type SilentEndpoint struct {
 	RegisteredMs  int64                  `protobuf:"varint,3,opt,name=registered_ms,json=registeredMs,proto3" json:"registered_ms,omitempty"`
 	SinceMs       int64                  `protobuf:"varint,4,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`    // when its lease ended
 	ServedMs      int64                  `protobuf:"varint,5,opt,name=served_ms,json=servedMs,proto3" json:"served_ms,omitempty"` // since_ms, or the time of a later successful call
+	Replica       bool                   `protobuf:"varint,6,opt,name=replica,proto3" json:"replica,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1366,6 +1438,13 @@ func (x *SilentEndpoint) GetServedMs() int64 {
 		return x.ServedMs
 	}
 	return 0
+}
+
+func (x *SilentEndpoint) GetReplica() bool {
+	if x != nil {
+		return x.Replica
+	}
+	return false
 }
 
 // address/<SHA-256 of host:port>: the endpoint that last registered an address, for as
@@ -3496,7 +3575,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\tconfirmed\x18\x03 \x03(\tR\tconfirmed\"_\n" +
 	"\rPlaintextRule\x123\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1d.dona.v1.CallerList.PlaintextR\x05state\x12\x19\n" +
-	"\bby_admin\x18\x02 \x01(\bR\abyAdmin\"\xb5\x02\n" +
+	"\bby_admin\x18\x02 \x01(\bR\abyAdmin\"\xfa\x03\n" +
 	"\aTcpRule\x12>\n" +
 	"\tprimaries\x18\x01 \x03(\v2 .state.v1.TcpRule.PrimariesEntryR\tprimaries\x12\x16\n" +
 	"\x06manual\x18\x02 \x01(\bR\x06manual\x12\x18\n" +
@@ -3504,10 +3583,17 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x05epoch\x18\x04 \x01(\x04R\x05epoch\x12\x1a\n" +
 	"\bbalanced\x18\x05 \x01(\bR\bbalanced\x12\x19\n" +
 	"\bby_probe\x18\x06 \x01(\bR\abyProbe\x12\x12\n" +
-	"\x04lost\x18\a \x01(\bR\x04lost\x1aW\n" +
+	"\x04lost\x18\a \x01(\bR\x04lost\x12+\n" +
+	"\x11balances_replicas\x18\b \x01(\bR\x10balancesReplicas\x123\n" +
+	"\aoutside\x18\t \x01(\x0e2\x19.state.v1.TcpRule.OutsideR\aoutside\x1aW\n" +
 	"\x0ePrimariesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
-	"\x05value\x18\x02 \x01(\v2\x19.state.v1.PrimaryEndpointR\x05value:\x028\x01\"9\n" +
+	"\x05value\x18\x02 \x01(\v2\x19.state.v1.PrimaryEndpointR\x05value:\x028\x01\"a\n" +
+	"\aOutside\x12\x17\n" +
+	"\x13OUTSIDE_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12OUTSIDE_RESTRICTED\x10\x01\x12\x13\n" +
+	"\x0fOUTSIDE_GRANTED\x10\x02\x12\x10\n" +
+	"\fOUTSIDE_KEPT\x10\x03\"9\n" +
 	"\x0fPrimaryEndpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\"\xa7\x01\n" +
@@ -3523,13 +3609,14 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\tserved_ms\x18\x03 \x03(\v2'.state.v1.LastResortState.ServedMsEntryR\bservedMs\x1a;\n" +
 	"\rServedMsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xb8\x01\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xd2\x01\n" +
 	"\x0eSilentEndpoint\x12-\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12#\n" +
 	"\rregistered_ms\x18\x03 \x01(\x03R\fregisteredMs\x12\x19\n" +
 	"\bsince_ms\x18\x04 \x01(\x03R\asinceMs\x12\x1b\n" +
-	"\tserved_ms\x18\x05 \x01(\x03R\bservedMs\"I\n" +
+	"\tserved_ms\x18\x05 \x01(\x03R\bservedMs\x12\x18\n" +
+	"\areplica\x18\x06 \x01(\bR\areplica\"I\n" +
 	"\fAddressOwner\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
@@ -3764,140 +3851,142 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 	return file_state_v1_service_proto_rawDescData
 }
 
-var file_state_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_state_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
 var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_state_v1_service_proto_goTypes = []any{
-	(VariantRecord_Stage)(0),       // 0: state.v1.VariantRecord.Stage
-	(*ServiceHead)(nil),            // 1: state.v1.ServiceHead
-	(*ServiceList)(nil),            // 2: state.v1.ServiceList
-	(*EndpointCalls)(nil),          // 3: state.v1.EndpointCalls
-	(*ExposureWindow)(nil),         // 4: state.v1.ExposureWindow
-	(*CallerUnits)(nil),            // 5: state.v1.CallerUnits
-	(*ExposureTally)(nil),          // 6: state.v1.ExposureTally
-	(*Cell)(nil),                   // 7: state.v1.Cell
-	(*EndpointState)(nil),          // 8: state.v1.EndpointState
-	(*Connections)(nil),            // 9: state.v1.Connections
-	(*Handover)(nil),               // 10: state.v1.Handover
-	(*PlaintextRule)(nil),          // 11: state.v1.PlaintextRule
-	(*TcpRule)(nil),                // 12: state.v1.TcpRule
-	(*PrimaryEndpoint)(nil),        // 13: state.v1.PrimaryEndpoint
-	(*PlaintextCallers)(nil),       // 14: state.v1.PlaintextCallers
-	(*LastResortState)(nil),        // 15: state.v1.LastResortState
-	(*SilentEndpoint)(nil),         // 16: state.v1.SilentEndpoint
-	(*AddressOwner)(nil),           // 17: state.v1.AddressOwner
-	(*SyncSource)(nil),             // 18: state.v1.SyncSource
-	(*Crashes)(nil),                // 19: state.v1.Crashes
-	(*Crash)(nil),                  // 20: state.v1.Crash
-	(*VariantHistory)(nil),         // 21: state.v1.VariantHistory
-	(*RecordedPromotion)(nil),      // 22: state.v1.RecordedPromotion
-	(*PromotionWatch)(nil),         // 23: state.v1.PromotionWatch
-	(*WatchedCheck)(nil),           // 24: state.v1.WatchedCheck
-	(*Bake)(nil),                   // 25: state.v1.Bake
-	(*VariantRecord)(nil),          // 26: state.v1.VariantRecord
-	(*FailureRates)(nil),           // 27: state.v1.FailureRates
-	(*FlagState)(nil),              // 28: state.v1.FlagState
-	(*FlagChangeRecord)(nil),       // 29: state.v1.FlagChangeRecord
-	(*FlagDefinition)(nil),         // 30: state.v1.FlagDefinition
-	(*Weights)(nil),                // 31: state.v1.Weights
-	(*Quarantine)(nil),             // 32: state.v1.Quarantine
-	(*QuarantinedVariant)(nil),     // 33: state.v1.QuarantinedVariant
-	(*Policy)(nil),                 // 34: state.v1.Policy
-	(*PlanState)(nil),              // 35: state.v1.PlanState
-	(*Planning)(nil),               // 36: state.v1.Planning
-	(*CallerLog)(nil),              // 37: state.v1.CallerLog
-	(*Watchers)(nil),               // 38: state.v1.Watchers
-	(*WatcherGroup)(nil),           // 39: state.v1.WatcherGroup
-	nil,                            // 40: state.v1.EndpointState.LabelsEntry
-	nil,                            // 41: state.v1.TcpRule.PrimariesEntry
-	nil,                            // 42: state.v1.PlaintextCallers.SeenMsEntry
-	nil,                            // 43: state.v1.LastResortState.ServedMsEntry
-	nil,                            // 44: state.v1.VariantHistory.SyncedEntry
-	nil,                            // 45: state.v1.VariantHistory.UpdatesEntry
-	nil,                            // 46: state.v1.CallerLog.UnroutableEntry
-	nil,                            // 47: state.v1.WatcherGroup.ListenersEntry
-	(v1.Reason)(0),                 // 48: dona.v1.Reason
-	(*v1.Endpoint)(nil),            // 49: dona.v1.Endpoint
-	(v1.CallerList_Plaintext)(0),   // 50: dona.v1.CallerList.Plaintext
-	(*Suspicions)(nil),             // 51: state.v1.Suspicions
-	(*BakeRollback)(nil),           // 52: state.v1.BakeRollback
-	(*v1.StartRolloutRequest)(nil), // 53: dona.v1.StartRolloutRequest
-	(*v1.AnalysisResult)(nil),      // 54: dona.v1.AnalysisResult
-	(*v1.BakeSettings)(nil),        // 55: dona.v1.BakeSettings
-	(v1.VariantStatus_Outcome)(0),  // 56: dona.v1.VariantStatus.Outcome
-	(*Leftovers)(nil),              // 57: state.v1.Leftovers
-	(*Histogram)(nil),              // 58: state.v1.Histogram
-	(v1.VariantStatus_Cause)(0),    // 59: dona.v1.VariantStatus.Cause
-	(*v1.FlagRule)(nil),            // 60: dona.v1.FlagRule
-	(*v1.FlagInfo)(nil),            // 61: dona.v1.FlagInfo
-	(*v1.VariantWeight)(nil),       // 62: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),       // 63: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),                // 64: dona.v1.Plan
-	(*v1.CallerStatus)(nil),        // 65: dona.v1.CallerStatus
-	(*v1.EndpointError)(nil),       // 66: dona.v1.EndpointError
-	(*v1.Outage)(nil),              // 67: dona.v1.Outage
-	(*v1.SyncVariantsRequest)(nil), // 68: dona.v1.SyncVariantsRequest
+	(TcpRule_Outside)(0),           // 0: state.v1.TcpRule.Outside
+	(VariantRecord_Stage)(0),       // 1: state.v1.VariantRecord.Stage
+	(*ServiceHead)(nil),            // 2: state.v1.ServiceHead
+	(*ServiceList)(nil),            // 3: state.v1.ServiceList
+	(*EndpointCalls)(nil),          // 4: state.v1.EndpointCalls
+	(*ExposureWindow)(nil),         // 5: state.v1.ExposureWindow
+	(*CallerUnits)(nil),            // 6: state.v1.CallerUnits
+	(*ExposureTally)(nil),          // 7: state.v1.ExposureTally
+	(*Cell)(nil),                   // 8: state.v1.Cell
+	(*EndpointState)(nil),          // 9: state.v1.EndpointState
+	(*Connections)(nil),            // 10: state.v1.Connections
+	(*Handover)(nil),               // 11: state.v1.Handover
+	(*PlaintextRule)(nil),          // 12: state.v1.PlaintextRule
+	(*TcpRule)(nil),                // 13: state.v1.TcpRule
+	(*PrimaryEndpoint)(nil),        // 14: state.v1.PrimaryEndpoint
+	(*PlaintextCallers)(nil),       // 15: state.v1.PlaintextCallers
+	(*LastResortState)(nil),        // 16: state.v1.LastResortState
+	(*SilentEndpoint)(nil),         // 17: state.v1.SilentEndpoint
+	(*AddressOwner)(nil),           // 18: state.v1.AddressOwner
+	(*SyncSource)(nil),             // 19: state.v1.SyncSource
+	(*Crashes)(nil),                // 20: state.v1.Crashes
+	(*Crash)(nil),                  // 21: state.v1.Crash
+	(*VariantHistory)(nil),         // 22: state.v1.VariantHistory
+	(*RecordedPromotion)(nil),      // 23: state.v1.RecordedPromotion
+	(*PromotionWatch)(nil),         // 24: state.v1.PromotionWatch
+	(*WatchedCheck)(nil),           // 25: state.v1.WatchedCheck
+	(*Bake)(nil),                   // 26: state.v1.Bake
+	(*VariantRecord)(nil),          // 27: state.v1.VariantRecord
+	(*FailureRates)(nil),           // 28: state.v1.FailureRates
+	(*FlagState)(nil),              // 29: state.v1.FlagState
+	(*FlagChangeRecord)(nil),       // 30: state.v1.FlagChangeRecord
+	(*FlagDefinition)(nil),         // 31: state.v1.FlagDefinition
+	(*Weights)(nil),                // 32: state.v1.Weights
+	(*Quarantine)(nil),             // 33: state.v1.Quarantine
+	(*QuarantinedVariant)(nil),     // 34: state.v1.QuarantinedVariant
+	(*Policy)(nil),                 // 35: state.v1.Policy
+	(*PlanState)(nil),              // 36: state.v1.PlanState
+	(*Planning)(nil),               // 37: state.v1.Planning
+	(*CallerLog)(nil),              // 38: state.v1.CallerLog
+	(*Watchers)(nil),               // 39: state.v1.Watchers
+	(*WatcherGroup)(nil),           // 40: state.v1.WatcherGroup
+	nil,                            // 41: state.v1.EndpointState.LabelsEntry
+	nil,                            // 42: state.v1.TcpRule.PrimariesEntry
+	nil,                            // 43: state.v1.PlaintextCallers.SeenMsEntry
+	nil,                            // 44: state.v1.LastResortState.ServedMsEntry
+	nil,                            // 45: state.v1.VariantHistory.SyncedEntry
+	nil,                            // 46: state.v1.VariantHistory.UpdatesEntry
+	nil,                            // 47: state.v1.CallerLog.UnroutableEntry
+	nil,                            // 48: state.v1.WatcherGroup.ListenersEntry
+	(v1.Reason)(0),                 // 49: dona.v1.Reason
+	(*v1.Endpoint)(nil),            // 50: dona.v1.Endpoint
+	(v1.CallerList_Plaintext)(0),   // 51: dona.v1.CallerList.Plaintext
+	(*Suspicions)(nil),             // 52: state.v1.Suspicions
+	(*BakeRollback)(nil),           // 53: state.v1.BakeRollback
+	(*v1.StartRolloutRequest)(nil), // 54: dona.v1.StartRolloutRequest
+	(*v1.AnalysisResult)(nil),      // 55: dona.v1.AnalysisResult
+	(*v1.BakeSettings)(nil),        // 56: dona.v1.BakeSettings
+	(v1.VariantStatus_Outcome)(0),  // 57: dona.v1.VariantStatus.Outcome
+	(*Leftovers)(nil),              // 58: state.v1.Leftovers
+	(*Histogram)(nil),              // 59: state.v1.Histogram
+	(v1.VariantStatus_Cause)(0),    // 60: dona.v1.VariantStatus.Cause
+	(*v1.FlagRule)(nil),            // 61: dona.v1.FlagRule
+	(*v1.FlagInfo)(nil),            // 62: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),       // 63: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),       // 64: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),                // 65: dona.v1.Plan
+	(*v1.CallerStatus)(nil),        // 66: dona.v1.CallerStatus
+	(*v1.EndpointError)(nil),       // 67: dona.v1.EndpointError
+	(*v1.Outage)(nil),              // 68: dona.v1.Outage
+	(*v1.SyncVariantsRequest)(nil), // 69: dona.v1.SyncVariantsRequest
 }
 var file_state_v1_service_proto_depIdxs = []int32{
-	7,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
-	6,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
-	5,  // 2: state.v1.ExposureWindow.units:type_name -> state.v1.CallerUnits
-	48, // 3: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	49, // 4: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
-	40, // 5: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
-	11, // 6: state.v1.Connections.plaintext:type_name -> state.v1.PlaintextRule
-	12, // 7: state.v1.Connections.tcp:type_name -> state.v1.TcpRule
-	10, // 8: state.v1.Connections.handover:type_name -> state.v1.Handover
-	13, // 9: state.v1.Handover.former:type_name -> state.v1.PrimaryEndpoint
-	50, // 10: state.v1.PlaintextRule.state:type_name -> dona.v1.CallerList.Plaintext
-	41, // 11: state.v1.TcpRule.primaries:type_name -> state.v1.TcpRule.PrimariesEntry
-	42, // 12: state.v1.PlaintextCallers.seen_ms:type_name -> state.v1.PlaintextCallers.SeenMsEntry
-	16, // 13: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
-	43, // 14: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
-	49, // 15: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	20, // 16: state.v1.Crashes.crashes:type_name -> state.v1.Crash
-	20, // 17: state.v1.Crashes.starting:type_name -> state.v1.Crash
-	26, // 18: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
-	44, // 19: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
-	45, // 20: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
-	25, // 21: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
-	51, // 22: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
-	52, // 23: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
-	23, // 24: state.v1.VariantHistory.promotion_watch:type_name -> state.v1.PromotionWatch
-	22, // 25: state.v1.VariantHistory.recorded_promotion:type_name -> state.v1.RecordedPromotion
-	53, // 26: state.v1.PromotionWatch.spec:type_name -> dona.v1.StartRolloutRequest
-	24, // 27: state.v1.PromotionWatch.checks:type_name -> state.v1.WatchedCheck
-	54, // 28: state.v1.PromotionWatch.rejected:type_name -> dona.v1.AnalysisResult
-	54, // 29: state.v1.WatchedCheck.result:type_name -> dona.v1.AnalysisResult
-	55, // 30: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
-	0,  // 31: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
-	56, // 32: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	57, // 33: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
-	58, // 34: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
-	59, // 35: state.v1.VariantRecord.cause:type_name -> dona.v1.VariantStatus.Cause
-	27, // 36: state.v1.VariantRecord.rates:type_name -> state.v1.FailureRates
-	60, // 37: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	61, // 38: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
-	30, // 39: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
-	30, // 40: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
-	60, // 41: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
-	61, // 42: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
-	62, // 43: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	33, // 44: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	63, // 45: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	64, // 46: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	65, // 47: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
-	66, // 48: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
-	67, // 49: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
-	46, // 50: state.v1.CallerLog.unroutable:type_name -> state.v1.CallerLog.UnroutableEntry
-	39, // 51: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
-	47, // 52: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
-	13, // 53: state.v1.TcpRule.PrimariesEntry.value:type_name -> state.v1.PrimaryEndpoint
-	68, // 54: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
-	55, // [55:55] is the sub-list for method output_type
-	55, // [55:55] is the sub-list for method input_type
-	55, // [55:55] is the sub-list for extension type_name
-	55, // [55:55] is the sub-list for extension extendee
-	0,  // [0:55] is the sub-list for field type_name
+	8,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
+	7,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
+	6,  // 2: state.v1.ExposureWindow.units:type_name -> state.v1.CallerUnits
+	49, // 3: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	50, // 4: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	41, // 5: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
+	12, // 6: state.v1.Connections.plaintext:type_name -> state.v1.PlaintextRule
+	13, // 7: state.v1.Connections.tcp:type_name -> state.v1.TcpRule
+	11, // 8: state.v1.Connections.handover:type_name -> state.v1.Handover
+	14, // 9: state.v1.Handover.former:type_name -> state.v1.PrimaryEndpoint
+	51, // 10: state.v1.PlaintextRule.state:type_name -> dona.v1.CallerList.Plaintext
+	42, // 11: state.v1.TcpRule.primaries:type_name -> state.v1.TcpRule.PrimariesEntry
+	0,  // 12: state.v1.TcpRule.outside:type_name -> state.v1.TcpRule.Outside
+	43, // 13: state.v1.PlaintextCallers.seen_ms:type_name -> state.v1.PlaintextCallers.SeenMsEntry
+	17, // 14: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
+	44, // 15: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
+	50, // 16: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	21, // 17: state.v1.Crashes.crashes:type_name -> state.v1.Crash
+	21, // 18: state.v1.Crashes.starting:type_name -> state.v1.Crash
+	27, // 19: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
+	45, // 20: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
+	46, // 21: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
+	26, // 22: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
+	52, // 23: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
+	53, // 24: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
+	24, // 25: state.v1.VariantHistory.promotion_watch:type_name -> state.v1.PromotionWatch
+	23, // 26: state.v1.VariantHistory.recorded_promotion:type_name -> state.v1.RecordedPromotion
+	54, // 27: state.v1.PromotionWatch.spec:type_name -> dona.v1.StartRolloutRequest
+	25, // 28: state.v1.PromotionWatch.checks:type_name -> state.v1.WatchedCheck
+	55, // 29: state.v1.PromotionWatch.rejected:type_name -> dona.v1.AnalysisResult
+	55, // 30: state.v1.WatchedCheck.result:type_name -> dona.v1.AnalysisResult
+	56, // 31: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
+	1,  // 32: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
+	57, // 33: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
+	58, // 34: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
+	59, // 35: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
+	60, // 36: state.v1.VariantRecord.cause:type_name -> dona.v1.VariantStatus.Cause
+	28, // 37: state.v1.VariantRecord.rates:type_name -> state.v1.FailureRates
+	61, // 38: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	62, // 39: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	31, // 40: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
+	31, // 41: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
+	61, // 42: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
+	62, // 43: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
+	63, // 44: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	34, // 45: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	64, // 46: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	65, // 47: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	66, // 48: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
+	67, // 49: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
+	68, // 50: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
+	47, // 51: state.v1.CallerLog.unroutable:type_name -> state.v1.CallerLog.UnroutableEntry
+	40, // 52: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
+	48, // 53: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
+	14, // 54: state.v1.TcpRule.PrimariesEntry.value:type_name -> state.v1.PrimaryEndpoint
+	69, // 55: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
+	56, // [56:56] is the sub-list for method output_type
+	56, // [56:56] is the sub-list for method input_type
+	56, // [56:56] is the sub-list for extension type_name
+	56, // [56:56] is the sub-list for extension extendee
+	0,  // [0:56] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -3915,7 +4004,7 @@ func file_state_v1_service_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
-			NumEnums:      1,
+			NumEnums:      2,
 			NumMessages:   47,
 			NumExtensions: 0,
 			NumServices:   0,
