@@ -1548,6 +1548,61 @@ func (Deployment_State) EnumDescriptor() ([]byte, []int) {
 	return file_dona_v1_control_proto_rawDescGZIP(), []int{64, 0}
 }
 
+type Primary_State int32
+
+const (
+	Primary_STATE_UNSPECIFIED    Primary_State = 0 // the callers have no primary
+	Primary_STATE_AVAILABLE      Primary_State = 1
+	Primary_STATE_DOWN           Primary_State = 2 // it has stopped, is unhealthy, or is silent while callers cannot connect to it
+	Primary_STATE_SILENT         Primary_State = 3 // it has lost contact with the hosts, and no caller has recently reported a connection
+	Primary_STATE_SILENT_SERVING Primary_State = 4 // it has lost contact with the hosts, but callers connect to it
+)
+
+// Enum value maps for Primary_State.
+var (
+	Primary_State_name = map[int32]string{
+		0: "STATE_UNSPECIFIED",
+		1: "STATE_AVAILABLE",
+		2: "STATE_DOWN",
+		3: "STATE_SILENT",
+		4: "STATE_SILENT_SERVING",
+	}
+	Primary_State_value = map[string]int32{
+		"STATE_UNSPECIFIED":    0,
+		"STATE_AVAILABLE":      1,
+		"STATE_DOWN":           2,
+		"STATE_SILENT":         3,
+		"STATE_SILENT_SERVING": 4,
+	}
+)
+
+func (x Primary_State) Enum() *Primary_State {
+	p := new(Primary_State)
+	*p = x
+	return p
+}
+
+func (x Primary_State) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Primary_State) Descriptor() protoreflect.EnumDescriptor {
+	return file_dona_v1_control_proto_enumTypes[24].Descriptor()
+}
+
+func (Primary_State) Type() protoreflect.EnumType {
+	return &file_dona_v1_control_proto_enumTypes[24]
+}
+
+func (x Primary_State) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Primary_State.Descriptor instead.
+func (Primary_State) EnumDescriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{74, 0}
+}
+
 type EndpointHealth_State int32
 
 const (
@@ -1584,11 +1639,11 @@ func (x EndpointHealth_State) String() string {
 }
 
 func (EndpointHealth_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[24].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[25].Descriptor()
 }
 
 func (EndpointHealth_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[24]
+	return &file_dona_v1_control_proto_enumTypes[25]
 }
 
 func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
@@ -1636,11 +1691,11 @@ func (x ShapeObservation_Result) String() string {
 }
 
 func (ShapeObservation_Result) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[25].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[26].Descriptor()
 }
 
 func (ShapeObservation_Result) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[25]
+	return &file_dona_v1_control_proto_enumTypes[26]
 }
 
 func (x ShapeObservation_Result) Number() protoreflect.EnumNumber {
@@ -1698,11 +1753,11 @@ func (x TestRun_Problem) String() string {
 }
 
 func (TestRun_Problem) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[26].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[27].Descriptor()
 }
 
 func (TestRun_Problem) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[26]
+	return &file_dona_v1_control_proto_enumTypes[27]
 }
 
 func (x TestRun_Problem) Number() protoreflect.EnumNumber {
@@ -1750,11 +1805,11 @@ func (x TestCase_Outcome) String() string {
 }
 
 func (TestCase_Outcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[27].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[28].Descriptor()
 }
 
 func (TestCase_Outcome) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[27]
+	return &file_dona_v1_control_proto_enumTypes[28]
 }
 
 func (x TestCase_Outcome) Number() protoreflect.EnumNumber {
@@ -8655,6 +8710,7 @@ type SetSharedServiceRequest struct {
 	Consumers      []string               `protobuf:"bytes,2,rep,name=consumers,proto3" json:"consumers,omitempty"` // service names, "*" or both; only the named ones receive server-only flags
 	AllowedRegions []string               `protobuf:"bytes,3,rep,name=allowed_regions,json=allowedRegions,proto3" json:"allowed_regions,omitempty"`
 	Delete         bool                   `protobuf:"varint,4,opt,name=delete,proto3" json:"delete,omitempty"`
+	Nobody         bool                   `protobuf:"varint,5,opt,name=nobody,proto3" json:"nobody,omitempty"` // consumers is empty on purpose
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -8713,6 +8769,13 @@ func (x *SetSharedServiceRequest) GetAllowedRegions() []string {
 func (x *SetSharedServiceRequest) GetDelete() bool {
 	if x != nil {
 		return x.Delete
+	}
+	return false
+}
+
+func (x *SetSharedServiceRequest) GetNobody() bool {
+	if x != nil {
+		return x.Nobody
 	}
 	return false
 }
@@ -9488,7 +9551,10 @@ type Primary struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Boundary      string                 `protobuf:"bytes,1,opt,name=boundary,proto3" json:"boundary,omitempty"`                       // of the callers; empty = all that no boundary restricts
 	EndpointId    string                 `protobuf:"bytes,2,opt,name=endpoint_id,json=endpointId,proto3" json:"endpoint_id,omitempty"` // empty = they have none
-	Problem       string                 `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`                         // why they get no connection, and the fix; empty = they do
+	Problem       string                 `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`                         // why they get no connection or may get none, and the fix; empty = they do
+	State         Primary_State          `protobuf:"varint,4,opt,name=state,proto3,enum=dona.v1.Primary_State" json:"state,omitempty"`
+	Replacements  []string               `protobuf:"bytes,5,rep,name=replacements,proto3" json:"replacements,omitempty"` // unless it is available: the IDs of the endpoints that could replace it
+	Endpoint      *Endpoint              `protobuf:"bytes,6,opt,name=endpoint,proto3" json:"endpoint,omitempty"`         // if config does not list it: as it was last registered, or only its ID and region
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9542,6 +9608,27 @@ func (x *Primary) GetProblem() string {
 		return x.Problem
 	}
 	return ""
+}
+
+func (x *Primary) GetState() Primary_State {
+	if x != nil {
+		return x.State
+	}
+	return Primary_STATE_UNSPECIFIED
+}
+
+func (x *Primary) GetReplacements() []string {
+	if x != nil {
+		return x.Replacements
+	}
+	return nil
+}
+
+func (x *Primary) GetEndpoint() *Endpoint {
+	if x != nil {
+		return x.Endpoint
+	}
+	return nil
 }
 
 // What the callers of all hosts experience. The strings are human-readable.
@@ -10528,6 +10615,7 @@ type SharedService struct {
 	Service        string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	Consumers      []string               `protobuf:"bytes,2,rep,name=consumers,proto3" json:"consumers,omitempty"`
 	AllowedRegions []string               `protobuf:"bytes,3,rep,name=allowed_regions,json=allowedRegions,proto3" json:"allowed_regions,omitempty"`
+	Nobody         bool                   `protobuf:"varint,4,opt,name=nobody,proto3" json:"nobody,omitempty"` // in a status: consumers is empty, so the service admits no other
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -10581,6 +10669,13 @@ func (x *SharedService) GetAllowedRegions() []string {
 		return x.AllowedRegions
 	}
 	return nil
+}
+
+func (x *SharedService) GetNobody() bool {
+	if x != nil {
+		return x.Nobody
+	}
+	return false
 }
 
 type ListArtifactsRequest struct {
@@ -13927,12 +14022,13 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vpath_prefix\x18\x03 \x01(\tR\n" +
 	"pathPrefix\x12'\n" +
 	"\x0fallowed_regions\x18\x04 \x03(\tR\x0eallowedRegions\x12\x16\n" +
-	"\x06delete\x18\x05 \x01(\bR\x06delete\"\x92\x01\n" +
+	"\x06delete\x18\x05 \x01(\bR\x06delete\"\xaa\x01\n" +
 	"\x17SetSharedServiceRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
 	"\tconsumers\x18\x02 \x03(\tR\tconsumers\x12'\n" +
 	"\x0fallowed_regions\x18\x03 \x03(\tR\x0eallowedRegions\x12\x16\n" +
-	"\x06delete\x18\x04 \x01(\bR\x06delete\"\x85\a\n" +
+	"\x06delete\x18\x04 \x01(\bR\x06delete\x12\x16\n" +
+	"\x06nobody\x18\x05 \x01(\bR\x06nobody\"\x85\a\n" +
 	"\x17SetServicePolicyRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x126\n" +
 	"\tresidency\x18\x02 \x01(\v2\x18.dona.v1.ResidencyPolicyR\tresidency\x12\x1a\n" +
@@ -14023,12 +14119,22 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0fPlaintextCaller\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12)\n" +
 	"\x11last_seen_unix_ms\x18\x02 \x01(\x03R\x0elastSeenUnixMs\x12\x1a\n" +
-	"\bservices\x18\x03 \x03(\tR\bservices\"`\n" +
+	"\bservices\x18\x03 \x03(\tR\bservices\"\xd2\x02\n" +
 	"\aPrimary\x12\x1a\n" +
 	"\bboundary\x18\x01 \x01(\tR\bboundary\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
 	"endpointId\x12\x18\n" +
-	"\aproblem\x18\x03 \x01(\tR\aproblem\"\x9d\x02\n" +
+	"\aproblem\x18\x03 \x01(\tR\aproblem\x12,\n" +
+	"\x05state\x18\x04 \x01(\x0e2\x16.dona.v1.Primary.StateR\x05state\x12\"\n" +
+	"\freplacements\x18\x05 \x03(\tR\freplacements\x12-\n" +
+	"\bendpoint\x18\x06 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\"o\n" +
+	"\x05State\x12\x15\n" +
+	"\x11STATE_UNSPECIFIED\x10\x00\x12\x13\n" +
+	"\x0fSTATE_AVAILABLE\x10\x01\x12\x0e\n" +
+	"\n" +
+	"STATE_DOWN\x10\x02\x12\x10\n" +
+	"\fSTATE_SILENT\x10\x03\x12\x18\n" +
+	"\x14STATE_SILENT_SERVING\x10\x04\"\x9d\x02\n" +
 	"\rServiceHealth\x12\x18\n" +
 	"\asummary\x18\x01 \x01(\tR\asummary\x12\x18\n" +
 	"\afailing\x18\x02 \x01(\bR\afailing\x12\x16\n" +
@@ -14126,11 +14232,12 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0ecaller_service\x18\x01 \x01(\tR\rcallerService\x12#\n" +
 	"\rcaller_region\x18\x02 \x01(\tR\fcallerRegion\"6\n" +
 	"\fIngressRules\x12&\n" +
-	"\x05rules\x18\x01 \x03(\v2\x10.dona.v1.IngressR\x05rules\"p\n" +
+	"\x05rules\x18\x01 \x03(\v2\x10.dona.v1.IngressR\x05rules\"\x88\x01\n" +
 	"\rSharedService\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
 	"\tconsumers\x18\x02 \x03(\tR\tconsumers\x12'\n" +
-	"\x0fallowed_regions\x18\x03 \x03(\tR\x0eallowedRegions\"0\n" +
+	"\x0fallowed_regions\x18\x03 \x03(\tR\x0eallowedRegions\x12\x16\n" +
+	"\x06nobody\x18\x04 \x01(\bR\x06nobody\"0\n" +
 	"\x14ListArtifactsRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\"E\n" +
 	"\x12ListArtifactsReply\x12/\n" +
@@ -14428,7 +14535,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 	return file_dona_v1_control_proto_rawDescData
 }
 
-var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 28)
+var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 29)
 var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 124)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
@@ -14455,355 +14562,358 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(AnalysisResult_Cause)(0),            // 21: dona.v1.AnalysisResult.Cause
 	(StartDeploymentRequest_Strategy)(0), // 22: dona.v1.StartDeploymentRequest.Strategy
 	(Deployment_State)(0),                // 23: dona.v1.Deployment.State
-	(EndpointHealth_State)(0),            // 24: dona.v1.EndpointHealth.State
-	(ShapeObservation_Result)(0),         // 25: dona.v1.ShapeObservation.Result
-	(TestRun_Problem)(0),                 // 26: dona.v1.TestRun.Problem
-	(TestCase_Outcome)(0),                // 27: dona.v1.TestCase.Outcome
-	(*Empty)(nil),                        // 28: dona.v1.Empty
-	(*EndpointHeartbeat)(nil),            // 29: dona.v1.EndpointHeartbeat
-	(*ErrorCounts)(nil),                  // 30: dona.v1.ErrorCounts
-	(*UncaughtError)(nil),                // 31: dona.v1.UncaughtError
-	(*GetDrainStatusRequest)(nil),        // 32: dona.v1.GetDrainStatusRequest
-	(*DrainStatus)(nil),                  // 33: dona.v1.DrainStatus
-	(*RegisterAck)(nil),                  // 34: dona.v1.RegisterAck
-	(*WatchConfigRequest)(nil),           // 35: dona.v1.WatchConfigRequest
-	(*ConfigSnapshot)(nil),               // 36: dona.v1.ConfigSnapshot
-	(*ConnectionRules)(nil),              // 37: dona.v1.ConnectionRules
-	(*Boundaries)(nil),                   // 38: dona.v1.Boundaries
-	(*PreviewTarget)(nil),                // 39: dona.v1.PreviewTarget
-	(*LastResort)(nil),                   // 40: dona.v1.LastResort
-	(*LastResortEndpoint)(nil),           // 41: dona.v1.LastResortEndpoint
-	(*Endpoint)(nil),                     // 42: dona.v1.Endpoint
-	(*VariantWeight)(nil),                // 43: dona.v1.VariantWeight
-	(*Route)(nil),                        // 44: dona.v1.Route
-	(*SetWeightsRequest)(nil),            // 45: dona.v1.SetWeightsRequest
-	(*VariantShare)(nil),                 // 46: dona.v1.VariantShare
-	(*TrafficSplit)(nil),                 // 47: dona.v1.TrafficSplit
-	(*ResidencyPolicy)(nil),              // 48: dona.v1.ResidencyPolicy
-	(*FlagRule)(nil),                     // 49: dona.v1.FlagRule
-	(*FlagValue)(nil),                    // 50: dona.v1.FlagValue
-	(*Condition)(nil),                    // 51: dona.v1.Condition
-	(*Bucketing)(nil),                    // 52: dona.v1.Bucketing
-	(*SplitShare)(nil),                   // 53: dona.v1.SplitShare
-	(*TargetingRule)(nil),                // 54: dona.v1.TargetingRule
-	(*SetFlagRequest)(nil),               // 55: dona.v1.SetFlagRequest
-	(*FlagInfo)(nil),                     // 56: dona.v1.FlagInfo
-	(*StatsBatch)(nil),                   // 57: dona.v1.StatsBatch
-	(*CallAccount)(nil),                  // 58: dona.v1.CallAccount
-	(*RouteWatch)(nil),                   // 59: dona.v1.RouteWatch
-	(*RouteTest)(nil),                    // 60: dona.v1.RouteTest
-	(*RehearsalSettings)(nil),            // 61: dona.v1.RehearsalSettings
-	(*BakeSettings)(nil),                 // 62: dona.v1.BakeSettings
-	(*RehearsalReport)(nil),              // 63: dona.v1.RehearsalReport
-	(*Page)(nil),                         // 64: dona.v1.Page
-	(*RouteOpinions)(nil),                // 65: dona.v1.RouteOpinions
-	(*RoutingProblems)(nil),              // 66: dona.v1.RoutingProblems
-	(*CertificateProblem)(nil),           // 67: dona.v1.CertificateProblem
-	(*FlagUse)(nil),                      // 68: dona.v1.FlagUse
-	(*OpenCalls)(nil),                    // 69: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 70: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 71: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 72: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 73: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 74: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 75: dona.v1.StartRolloutRequest
-	(*ExploreLogin)(nil),                 // 76: dona.v1.ExploreLogin
-	(*RolloutStep)(nil),                  // 77: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 78: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 79: dona.v1.ControlRolloutRequest
-	(*Alert)(nil),                        // 80: dona.v1.Alert
-	(*RolloutStatus)(nil),                // 81: dona.v1.RolloutStatus
-	(*ReleaseSummary)(nil),               // 82: dona.v1.ReleaseSummary
-	(*BakeStatus)(nil),                   // 83: dona.v1.BakeStatus
-	(*AfterPromotionStatus)(nil),         // 84: dona.v1.AfterPromotionStatus
-	(*AnalysisResult)(nil),               // 85: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 86: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 87: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 88: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 89: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 90: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 91: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 92: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 93: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 94: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 95: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 96: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 97: dona.v1.StatusReply
-	(*ConnectionStatus)(nil),             // 98: dona.v1.ConnectionStatus
-	(*PrimarySwitch)(nil),                // 99: dona.v1.PrimarySwitch
-	(*UnfencedEndpoint)(nil),             // 100: dona.v1.UnfencedEndpoint
-	(*PlaintextCaller)(nil),              // 101: dona.v1.PlaintextCaller
-	(*Primary)(nil),                      // 102: dona.v1.Primary
-	(*ServiceHealth)(nil),                // 103: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 104: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 105: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 106: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 107: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 108: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 109: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 110: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 111: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 112: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 113: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 114: dona.v1.IngressRules
-	(*SharedService)(nil),                // 115: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 116: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 117: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 118: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 119: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 120: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 121: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 122: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 123: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 124: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 125: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 126: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 127: dona.v1.Comparison
-	(*SuspectedRoute)(nil),               // 128: dona.v1.SuspectedRoute
-	(*FailedRoute)(nil),                  // 129: dona.v1.FailedRoute
-	(*ComparedTraffic)(nil),              // 130: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 131: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 132: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 133: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 134: dona.v1.CallSample
-	(*ShapeChange)(nil),                  // 135: dona.v1.ShapeChange
-	(*ShapeObservation)(nil),             // 136: dona.v1.ShapeObservation
-	(*TestResults)(nil),                  // 137: dona.v1.TestResults
-	(*TestRun)(nil),                      // 138: dona.v1.TestRun
-	(*TestCase)(nil),                     // 139: dona.v1.TestCase
-	(*TestSummary)(nil),                  // 140: dona.v1.TestSummary
-	nil,                                  // 141: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 142: dona.v1.Boundaries.ByRegionEntry
-	(*TrafficSplit_Boundary)(nil),        // 143: dona.v1.TrafficSplit.Boundary
-	(*ReleaseSummary_Evidence)(nil),      // 144: dona.v1.ReleaseSummary.Evidence
-	(*ReleaseSummary_Action)(nil),        // 145: dona.v1.ReleaseSummary.Action
-	nil,                                  // 146: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 147: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 148: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 149: dona.v1.Release.ConfigEntry
-	nil,                                  // 150: dona.v1.StatusReply.VariantImagesEntry
-	nil,                                  // 151: dona.v1.ConnectionStatus.ExposedAddressesEntry
-	(*PrimaryAssignment)(nil),            // 152: dona.v1.PrimaryAssignment
-	(*Plan)(nil),                         // 153: dona.v1.Plan
-	(*fieldmaskpb.FieldMask)(nil),        // 154: google.protobuf.FieldMask
-	(*structpb.Struct)(nil),              // 155: google.protobuf.Struct
+	(Primary_State)(0),                   // 24: dona.v1.Primary.State
+	(EndpointHealth_State)(0),            // 25: dona.v1.EndpointHealth.State
+	(ShapeObservation_Result)(0),         // 26: dona.v1.ShapeObservation.Result
+	(TestRun_Problem)(0),                 // 27: dona.v1.TestRun.Problem
+	(TestCase_Outcome)(0),                // 28: dona.v1.TestCase.Outcome
+	(*Empty)(nil),                        // 29: dona.v1.Empty
+	(*EndpointHeartbeat)(nil),            // 30: dona.v1.EndpointHeartbeat
+	(*ErrorCounts)(nil),                  // 31: dona.v1.ErrorCounts
+	(*UncaughtError)(nil),                // 32: dona.v1.UncaughtError
+	(*GetDrainStatusRequest)(nil),        // 33: dona.v1.GetDrainStatusRequest
+	(*DrainStatus)(nil),                  // 34: dona.v1.DrainStatus
+	(*RegisterAck)(nil),                  // 35: dona.v1.RegisterAck
+	(*WatchConfigRequest)(nil),           // 36: dona.v1.WatchConfigRequest
+	(*ConfigSnapshot)(nil),               // 37: dona.v1.ConfigSnapshot
+	(*ConnectionRules)(nil),              // 38: dona.v1.ConnectionRules
+	(*Boundaries)(nil),                   // 39: dona.v1.Boundaries
+	(*PreviewTarget)(nil),                // 40: dona.v1.PreviewTarget
+	(*LastResort)(nil),                   // 41: dona.v1.LastResort
+	(*LastResortEndpoint)(nil),           // 42: dona.v1.LastResortEndpoint
+	(*Endpoint)(nil),                     // 43: dona.v1.Endpoint
+	(*VariantWeight)(nil),                // 44: dona.v1.VariantWeight
+	(*Route)(nil),                        // 45: dona.v1.Route
+	(*SetWeightsRequest)(nil),            // 46: dona.v1.SetWeightsRequest
+	(*VariantShare)(nil),                 // 47: dona.v1.VariantShare
+	(*TrafficSplit)(nil),                 // 48: dona.v1.TrafficSplit
+	(*ResidencyPolicy)(nil),              // 49: dona.v1.ResidencyPolicy
+	(*FlagRule)(nil),                     // 50: dona.v1.FlagRule
+	(*FlagValue)(nil),                    // 51: dona.v1.FlagValue
+	(*Condition)(nil),                    // 52: dona.v1.Condition
+	(*Bucketing)(nil),                    // 53: dona.v1.Bucketing
+	(*SplitShare)(nil),                   // 54: dona.v1.SplitShare
+	(*TargetingRule)(nil),                // 55: dona.v1.TargetingRule
+	(*SetFlagRequest)(nil),               // 56: dona.v1.SetFlagRequest
+	(*FlagInfo)(nil),                     // 57: dona.v1.FlagInfo
+	(*StatsBatch)(nil),                   // 58: dona.v1.StatsBatch
+	(*CallAccount)(nil),                  // 59: dona.v1.CallAccount
+	(*RouteWatch)(nil),                   // 60: dona.v1.RouteWatch
+	(*RouteTest)(nil),                    // 61: dona.v1.RouteTest
+	(*RehearsalSettings)(nil),            // 62: dona.v1.RehearsalSettings
+	(*BakeSettings)(nil),                 // 63: dona.v1.BakeSettings
+	(*RehearsalReport)(nil),              // 64: dona.v1.RehearsalReport
+	(*Page)(nil),                         // 65: dona.v1.Page
+	(*RouteOpinions)(nil),                // 66: dona.v1.RouteOpinions
+	(*RoutingProblems)(nil),              // 67: dona.v1.RoutingProblems
+	(*CertificateProblem)(nil),           // 68: dona.v1.CertificateProblem
+	(*FlagUse)(nil),                      // 69: dona.v1.FlagUse
+	(*OpenCalls)(nil),                    // 70: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 71: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 72: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 73: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 74: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 75: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 76: dona.v1.StartRolloutRequest
+	(*ExploreLogin)(nil),                 // 77: dona.v1.ExploreLogin
+	(*RolloutStep)(nil),                  // 78: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 79: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 80: dona.v1.ControlRolloutRequest
+	(*Alert)(nil),                        // 81: dona.v1.Alert
+	(*RolloutStatus)(nil),                // 82: dona.v1.RolloutStatus
+	(*ReleaseSummary)(nil),               // 83: dona.v1.ReleaseSummary
+	(*BakeStatus)(nil),                   // 84: dona.v1.BakeStatus
+	(*AfterPromotionStatus)(nil),         // 85: dona.v1.AfterPromotionStatus
+	(*AnalysisResult)(nil),               // 86: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 87: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 88: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 89: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 90: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 91: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 92: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 93: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 94: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 95: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 96: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 97: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 98: dona.v1.StatusReply
+	(*ConnectionStatus)(nil),             // 99: dona.v1.ConnectionStatus
+	(*PrimarySwitch)(nil),                // 100: dona.v1.PrimarySwitch
+	(*UnfencedEndpoint)(nil),             // 101: dona.v1.UnfencedEndpoint
+	(*PlaintextCaller)(nil),              // 102: dona.v1.PlaintextCaller
+	(*Primary)(nil),                      // 103: dona.v1.Primary
+	(*ServiceHealth)(nil),                // 104: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 105: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 106: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 107: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 108: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 109: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 110: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 111: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 112: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 113: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 114: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 115: dona.v1.IngressRules
+	(*SharedService)(nil),                // 116: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 117: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 118: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 119: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 120: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 121: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 122: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 123: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 124: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 125: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 126: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 127: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 128: dona.v1.Comparison
+	(*SuspectedRoute)(nil),               // 129: dona.v1.SuspectedRoute
+	(*FailedRoute)(nil),                  // 130: dona.v1.FailedRoute
+	(*ComparedTraffic)(nil),              // 131: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 132: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 133: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 134: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 135: dona.v1.CallSample
+	(*ShapeChange)(nil),                  // 136: dona.v1.ShapeChange
+	(*ShapeObservation)(nil),             // 137: dona.v1.ShapeObservation
+	(*TestResults)(nil),                  // 138: dona.v1.TestResults
+	(*TestRun)(nil),                      // 139: dona.v1.TestRun
+	(*TestCase)(nil),                     // 140: dona.v1.TestCase
+	(*TestSummary)(nil),                  // 141: dona.v1.TestSummary
+	nil,                                  // 142: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 143: dona.v1.Boundaries.ByRegionEntry
+	(*TrafficSplit_Boundary)(nil),        // 144: dona.v1.TrafficSplit.Boundary
+	(*ReleaseSummary_Evidence)(nil),      // 145: dona.v1.ReleaseSummary.Evidence
+	(*ReleaseSummary_Action)(nil),        // 146: dona.v1.ReleaseSummary.Action
+	nil,                                  // 147: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 148: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 149: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 150: dona.v1.Release.ConfigEntry
+	nil,                                  // 151: dona.v1.StatusReply.VariantImagesEntry
+	nil,                                  // 152: dona.v1.ConnectionStatus.ExposedAddressesEntry
+	(*PrimaryAssignment)(nil),            // 153: dona.v1.PrimaryAssignment
+	(*Plan)(nil),                         // 154: dona.v1.Plan
+	(*fieldmaskpb.FieldMask)(nil),        // 155: google.protobuf.FieldMask
+	(*structpb.Struct)(nil),              // 156: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	141, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
-	30,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
-	152, // 2: dona.v1.EndpointHeartbeat.applied_primaries:type_name -> dona.v1.PrimaryAssignment
-	31,  // 3: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
-	42,  // 4: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	43,  // 5: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	49,  // 6: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	48,  // 7: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	153, // 8: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	142, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	31,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
+	153, // 2: dona.v1.EndpointHeartbeat.applied_primaries:type_name -> dona.v1.PrimaryAssignment
+	32,  // 3: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
+	43,  // 4: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	44,  // 5: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	50,  // 6: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	49,  // 7: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	154, // 8: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	5,   // 9: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	6,   // 10: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	40,  // 11: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	61,  // 12: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
-	39,  // 13: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
-	59,  // 14: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
-	38,  // 15: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
-	37,  // 16: dona.v1.ConfigSnapshot.connection:type_name -> dona.v1.ConnectionRules
-	142, // 17: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
-	41,  // 18: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
-	43,  // 19: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
-	42,  // 20: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	41,  // 11: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
+	62,  // 12: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
+	40,  // 13: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
+	60,  // 14: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
+	39,  // 15: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
+	38,  // 16: dona.v1.ConfigSnapshot.connection:type_name -> dona.v1.ConnectionRules
+	143, // 17: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
+	42,  // 18: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	44,  // 19: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	43,  // 20: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
 	7,   // 21: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
-	44,  // 22: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
-	46,  // 23: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	46,  // 24: dona.v1.TrafficSplit.shares:type_name -> dona.v1.VariantShare
-	143, // 25: dona.v1.TrafficSplit.boundaries:type_name -> dona.v1.TrafficSplit.Boundary
-	54,  // 26: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	45,  // 22: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
+	47,  // 23: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	47,  // 24: dona.v1.TrafficSplit.shares:type_name -> dona.v1.VariantShare
+	144, // 25: dona.v1.TrafficSplit.boundaries:type_name -> dona.v1.TrafficSplit.Boundary
+	55,  // 26: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
 	0,   // 27: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	50,  // 28: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	51,  // 29: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	51,  // 28: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	52,  // 29: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
 	8,   // 30: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	52,  // 31: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	53,  // 31: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
 	9,   // 32: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	51,  // 33: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	53,  // 34: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	52,  // 35: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	49,  // 36: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	56,  // 37: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	70,  // 38: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	71,  // 39: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	72,  // 40: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	73,  // 41: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	70,  // 42: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	69,  // 43: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	68,  // 44: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	66,  // 45: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
-	63,  // 46: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
-	58,  // 47: dona.v1.StatsBatch.account:type_name -> dona.v1.CallAccount
+	52,  // 33: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	54,  // 34: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	53,  // 35: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	50,  // 36: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	57,  // 37: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
+	71,  // 38: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	72,  // 39: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	73,  // 40: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	74,  // 41: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	71,  // 42: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	70,  // 43: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	69,  // 44: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	67,  // 45: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	64,  // 46: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
+	59,  // 47: dona.v1.StatsBatch.account:type_name -> dona.v1.CallAccount
 	10,  // 48: dona.v1.CallAccount.state:type_name -> dona.v1.CallAccount.State
-	60,  // 49: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
-	62,  // 50: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
-	64,  // 51: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
-	65,  // 52: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
-	65,  // 53: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
-	67,  // 54: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	134, // 55: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	61,  // 49: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
+	63,  // 50: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
+	65,  // 51: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
+	66,  // 52: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
+	66,  // 53: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
+	68,  // 54: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
+	135, // 55: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
 	1,   // 56: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
 	11,  // 57: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	78,  // 58: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	77,  // 59: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	44,  // 60: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	76,  // 61: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
-	154, // 62: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
-	155, // 63: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	79,  // 58: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	78,  // 59: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	45,  // 60: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	77,  // 61: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
+	155, // 62: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
+	156, // 63: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
 	12,  // 64: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
 	13,  // 65: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
 	15,  // 66: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
 	14,  // 67: dona.v1.Alert.remedy:type_name -> dona.v1.Alert.Remedy
 	17,  // 68: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	85,  // 69: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	77,  // 70: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	83,  // 71: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
-	84,  // 72: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
-	82,  // 73: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
+	86,  // 69: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	78,  // 70: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	84,  // 71: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
+	85,  // 72: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
+	83,  // 73: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
 	16,  // 74: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
-	80,  // 75: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
-	80,  // 76: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
-	140, // 77: dona.v1.RolloutStatus.tests:type_name -> dona.v1.TestSummary
+	81,  // 75: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
+	81,  // 76: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
+	141, // 77: dona.v1.RolloutStatus.tests:type_name -> dona.v1.TestSummary
 	18,  // 78: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
-	144, // 79: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
-	145, // 80: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
+	145, // 79: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
+	146, // 80: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
 	20,  // 81: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
 	2,   // 82: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
 	21,  // 83: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
-	146, // 84: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	147, // 85: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	148, // 86: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	149, // 87: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	147, // 84: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	148, // 85: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	149, // 86: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	150, // 87: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
 	22,  // 88: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	75,  // 89: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	76,  // 89: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
 	22,  // 90: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
 	23,  // 91: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	48,  // 92: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	155, // 93: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	155, // 94: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	36,  // 95: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	81,  // 96: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	86,  // 97: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	92,  // 98: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	111, // 99: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	112, // 100: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	115, // 101: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	110, // 102: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	109, // 103: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	107, // 104: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	150, // 105: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	42,  // 106: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	103, // 107: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	98,  // 108: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
-	47,  // 109: dona.v1.StatusReply.traffic:type_name -> dona.v1.TrafficSplit
-	101, // 110: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
-	42,  // 111: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
-	151, // 112: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
-	102, // 113: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
-	99,  // 114: dona.v1.ConnectionStatus.last_switch:type_name -> dona.v1.PrimarySwitch
-	100, // 115: dona.v1.PrimarySwitch.unfenced:type_name -> dona.v1.UnfencedEndpoint
-	104, // 116: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	105, // 117: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	106, // 118: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	108, // 119: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	24,  // 120: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	48,  // 121: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	155, // 122: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	155, // 123: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 124: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	73,  // 125: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	112, // 126: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	88,  // 127: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	90,  // 128: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	125, // 129: dona.v1.AttestationRequest.more:type_name -> dona.v1.AttestationRequest
-	126, // 130: dona.v1.AttestationReply.more:type_name -> dona.v1.AttestationReply
-	130, // 131: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	130, // 132: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	130, // 133: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	130, // 134: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	130, // 135: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	130, // 136: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	130, // 137: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	65,  // 138: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	129, // 139: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	128, // 140: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
-	31,  // 141: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
-	130, // 142: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
-	135, // 143: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
-	4,   // 144: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	132, // 145: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	132, // 146: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	131, // 147: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	132, // 148: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	132, // 149: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	133, // 150: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	4,   // 151: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	3,   // 152: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
-	136, // 153: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
-	135, // 154: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
-	25,  // 155: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
-	138, // 156: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
-	139, // 157: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
-	26,  // 158: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
-	27,  // 159: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
-	46,  // 160: dona.v1.TrafficSplit.Boundary.shares:type_name -> dona.v1.VariantShare
-	19,  // 161: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
-	29,  // 162: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	35,  // 163: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	57,  // 164: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	113, // 165: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	32,  // 166: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	55,  // 167: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	75,  // 168: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	79,  // 169: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	45,  // 170: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	87,  // 171: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	89,  // 172: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	91,  // 173: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	93,  // 174: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	94,  // 175: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	95,  // 176: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	96,  // 177: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	96,  // 178: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	123, // 179: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	116, // 180: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	118, // 181: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	120, // 182: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	121, // 183: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	122, // 184: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	125, // 185: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	34,  // 186: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	36,  // 187: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	74,  // 188: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	114, // 189: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	33,  // 190: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	28,  // 191: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	28,  // 192: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	81,  // 193: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	28,  // 194: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	88,  // 195: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	90,  // 196: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	92,  // 197: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	28,  // 198: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	28,  // 199: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	28,  // 200: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	97,  // 201: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	97,  // 202: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	124, // 203: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	117, // 204: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	119, // 205: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	28,  // 206: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	28,  // 207: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	28,  // 208: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	126, // 209: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	186, // [186:210] is the sub-list for method output_type
-	162, // [162:186] is the sub-list for method input_type
-	162, // [162:162] is the sub-list for extension type_name
-	162, // [162:162] is the sub-list for extension extendee
-	0,   // [0:162] is the sub-list for field type_name
+	49,  // 92: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	156, // 93: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	156, // 94: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	37,  // 95: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	82,  // 96: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	87,  // 97: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	93,  // 98: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	112, // 99: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	113, // 100: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	116, // 101: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	111, // 102: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	110, // 103: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	108, // 104: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	151, // 105: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	43,  // 106: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	104, // 107: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	99,  // 108: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
+	48,  // 109: dona.v1.StatusReply.traffic:type_name -> dona.v1.TrafficSplit
+	102, // 110: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
+	43,  // 111: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
+	152, // 112: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
+	103, // 113: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
+	100, // 114: dona.v1.ConnectionStatus.last_switch:type_name -> dona.v1.PrimarySwitch
+	101, // 115: dona.v1.PrimarySwitch.unfenced:type_name -> dona.v1.UnfencedEndpoint
+	24,  // 116: dona.v1.Primary.state:type_name -> dona.v1.Primary.State
+	43,  // 117: dona.v1.Primary.endpoint:type_name -> dona.v1.Endpoint
+	105, // 118: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	106, // 119: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	107, // 120: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	109, // 121: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	25,  // 122: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	49,  // 123: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	156, // 124: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	156, // 125: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 126: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	74,  // 127: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	113, // 128: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	89,  // 129: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	91,  // 130: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	126, // 131: dona.v1.AttestationRequest.more:type_name -> dona.v1.AttestationRequest
+	127, // 132: dona.v1.AttestationReply.more:type_name -> dona.v1.AttestationReply
+	131, // 133: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	131, // 134: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	131, // 135: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	131, // 136: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	131, // 137: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	131, // 138: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	131, // 139: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	66,  // 140: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	130, // 141: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	129, // 142: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	32,  // 143: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
+	131, // 144: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
+	136, // 145: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
+	4,   // 146: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	133, // 147: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	133, // 148: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	132, // 149: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	133, // 150: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	133, // 151: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	134, // 152: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	4,   // 153: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	3,   // 154: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
+	137, // 155: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
+	136, // 156: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
+	26,  // 157: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
+	139, // 158: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
+	140, // 159: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
+	27,  // 160: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
+	28,  // 161: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
+	47,  // 162: dona.v1.TrafficSplit.Boundary.shares:type_name -> dona.v1.VariantShare
+	19,  // 163: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
+	30,  // 164: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	36,  // 165: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	58,  // 166: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	114, // 167: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	33,  // 168: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	56,  // 169: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	76,  // 170: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	80,  // 171: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	46,  // 172: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	88,  // 173: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	90,  // 174: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	92,  // 175: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	94,  // 176: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	95,  // 177: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	96,  // 178: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	97,  // 179: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	97,  // 180: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	124, // 181: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	117, // 182: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	119, // 183: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	121, // 184: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	122, // 185: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	123, // 186: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	126, // 187: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	35,  // 188: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	37,  // 189: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	75,  // 190: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	115, // 191: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	34,  // 192: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	29,  // 193: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	29,  // 194: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	82,  // 195: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	29,  // 196: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	89,  // 197: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	91,  // 198: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	93,  // 199: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	29,  // 200: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	29,  // 201: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	29,  // 202: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	98,  // 203: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	98,  // 204: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	125, // 205: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	118, // 206: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	120, // 207: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	29,  // 208: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	29,  // 209: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	29,  // 210: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	127, // 211: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	188, // [188:212] is the sub-list for method output_type
+	164, // [164:188] is the sub-list for method input_type
+	164, // [164:164] is the sub-list for extension type_name
+	164, // [164:164] is the sub-list for extension extendee
+	0,   // [0:164] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -14830,7 +14940,7 @@ func file_dona_v1_control_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
-			NumEnums:      28,
+			NumEnums:      29,
 			NumMessages:   124,
 			NumExtensions: 0,
 			NumServices:   1,

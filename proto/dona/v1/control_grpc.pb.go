@@ -303,8 +303,9 @@ type ControlPlaneClient interface {
 	//
 	// Audit: `ingress.set`, `ingress.delete`.
 	SetIngress(ctx context.Context, in *SetIngressRequest, opts ...grpc.CallOption) (*Empty, error)
-	// Restricts which workloads may watch a service, or removes the restriction. Creates
-	// the service if needed. Streams that lose access are closed immediately.
+	// Replaces or deletes the rule for which workloads may watch and call a service. Without a
+	// rule, a TCP service admits only its own endpoints, and any other service admits everyone.
+	// Creates the service if needed. Streams that lose access are closed immediately.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: a name is invalid; consumers are missing, repeated or more than
@@ -988,8 +989,9 @@ type ControlPlaneServer interface {
 	//
 	// Audit: `ingress.set`, `ingress.delete`.
 	SetIngress(context.Context, *SetIngressRequest) (*Empty, error)
-	// Restricts which workloads may watch a service, or removes the restriction. Creates
-	// the service if needed. Streams that lose access are closed immediately.
+	// Replaces or deletes the rule for which workloads may watch and call a service. Without a
+	// rule, a TCP service admits only its own endpoints, and any other service admits everyone.
+	// Creates the service if needed. Streams that lose access are closed immediately.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: a name is invalid; consumers are missing, repeated or more than

@@ -234,6 +234,8 @@ type ServiceSummary struct {
 	Traffic           *TrafficSplit          `protobuf:"bytes,10,opt,name=traffic,proto3" json:"traffic,omitempty"`
 	Status            *BriefStatus           `protobuf:"bytes,20,opt,name=status,proto3" json:"status,omitempty"`
 	Ingresses         []*Ingress             `protobuf:"bytes,21,rep,name=ingresses,proto3" json:"ingresses,omitempty"`
+	Connections       *ConnectionStatus      `protobuf:"bytes,22,opt,name=connections,proto3" json:"connections,omitempty"` // of a TCP service, without last_switch
+	Shared            *SharedService         `protobuf:"bytes,23,opt,name=shared,proto3" json:"shared,omitempty"`           // with connections; absent if everyone may call
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -352,11 +354,25 @@ func (x *ServiceSummary) GetIngresses() []*Ingress {
 	return nil
 }
 
+func (x *ServiceSummary) GetConnections() *ConnectionStatus {
+	if x != nil {
+		return x.Connections
+	}
+	return nil
+}
+
+func (x *ServiceSummary) GetShared() *SharedService {
+	if x != nil {
+		return x.Shared
+	}
+	return nil
+}
+
 // The parts of a StatusReply that describe a service in one line.
 type BriefStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Version       uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`     // of the snapshot
-	Endpoints     uint32                 `protobuf:"varint,2,opt,name=endpoints,proto3" json:"endpoints,omitempty"` // in the snapshot
+	Endpoints     uint32                 `protobuf:"varint,2,opt,name=endpoints,proto3" json:"endpoints,omitempty"` // as in StatusReply.config
 	Flags         uint32                 `protobuf:"varint,3,opt,name=flags,proto3" json:"flags,omitempty"`         // in the snapshot
 	Weights       []*VariantWeight       `protobuf:"bytes,4,rep,name=weights,proto3" json:"weights,omitempty"`      // of the snapshot
 	Outage        string                 `protobuf:"bytes,5,opt,name=outage,proto3" json:"outage,omitempty"`        // ServiceHealth.summary during an outage, otherwise empty
@@ -2228,7 +2244,7 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"\bservices\x18\x01 \x03(\v2\x17.dona.v1.ServiceSummaryR\bservices\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
 	"\x05total\x18\x03 \x01(\rR\x05total\x12(\n" +
-	"\x04view\x18\x04 \x01(\x0e2\x14.dona.v1.SummaryViewR\x04view\"\x8b\x04\n" +
+	"\x04view\x18\x04 \x01(\x0e2\x14.dona.v1.SummaryViewR\x04view\"\xf8\x04\n" +
 	"\x0eServiceSummary\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
 	"\tendpoints\x18\x02 \x01(\rR\tendpoints\x12+\n" +
@@ -2242,7 +2258,9 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"\atraffic\x18\n" +
 	" \x01(\v2\x15.dona.v1.TrafficSplitR\atraffic\x12,\n" +
 	"\x06status\x18\x14 \x01(\v2\x14.dona.v1.BriefStatusR\x06status\x12.\n" +
-	"\tingresses\x18\x15 \x03(\v2\x10.dona.v1.IngressR\tingresses\"\xbd\x01\n" +
+	"\tingresses\x18\x15 \x03(\v2\x10.dona.v1.IngressR\tingresses\x12;\n" +
+	"\vconnections\x18\x16 \x01(\v2\x19.dona.v1.ConnectionStatusR\vconnections\x12.\n" +
+	"\x06shared\x18\x17 \x01(\v2\x16.dona.v1.SharedServiceR\x06shared\"\xbd\x01\n" +
 	"\vBriefStatus\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x1c\n" +
 	"\tendpoints\x18\x02 \x01(\rR\tendpoints\x12\x14\n" +
@@ -2468,14 +2486,16 @@ var file_dona_v1_insights_proto_goTypes = []any{
 	(*VariantStats)(nil),                // 32: dona.v1.VariantStats
 	(*TrafficSplit)(nil),                // 33: dona.v1.TrafficSplit
 	(*Ingress)(nil),                     // 34: dona.v1.Ingress
-	(*StartRolloutRequest)(nil),         // 35: dona.v1.StartRolloutRequest
-	(*Comparison)(nil),                  // 36: dona.v1.Comparison
-	(*ControlRolloutRequest)(nil),       // 37: dona.v1.ControlRolloutRequest
-	(*SetWeightsRequest)(nil),           // 38: dona.v1.SetWeightsRequest
-	(*ComparedTraffic)(nil),             // 39: dona.v1.ComparedTraffic
-	(*structpb.Struct)(nil),             // 40: google.protobuf.Struct
-	(*Endpoint)(nil),                    // 41: dona.v1.Endpoint
-	(Reason)(0),                         // 42: dona.v1.Reason
+	(*ConnectionStatus)(nil),            // 35: dona.v1.ConnectionStatus
+	(*SharedService)(nil),               // 36: dona.v1.SharedService
+	(*StartRolloutRequest)(nil),         // 37: dona.v1.StartRolloutRequest
+	(*Comparison)(nil),                  // 38: dona.v1.Comparison
+	(*ControlRolloutRequest)(nil),       // 39: dona.v1.ControlRolloutRequest
+	(*SetWeightsRequest)(nil),           // 40: dona.v1.SetWeightsRequest
+	(*ComparedTraffic)(nil),             // 41: dona.v1.ComparedTraffic
+	(*structpb.Struct)(nil),             // 42: google.protobuf.Struct
+	(*Endpoint)(nil),                    // 43: dona.v1.Endpoint
+	(Reason)(0),                         // 44: dona.v1.Reason
 }
 var file_dona_v1_insights_proto_depIdxs = []int32{
 	0,  // 0: dona.v1.ListServiceSummariesRequest.view:type_name -> dona.v1.SummaryView
@@ -2488,54 +2508,56 @@ var file_dona_v1_insights_proto_depIdxs = []int32{
 	33, // 7: dona.v1.ServiceSummary.traffic:type_name -> dona.v1.TrafficSplit
 	4,  // 8: dona.v1.ServiceSummary.status:type_name -> dona.v1.BriefStatus
 	34, // 9: dona.v1.ServiceSummary.ingresses:type_name -> dona.v1.Ingress
-	30, // 10: dona.v1.BriefStatus.weights:type_name -> dona.v1.VariantWeight
-	9,  // 11: dona.v1.ListRolloutsReply.rollouts:type_name -> dona.v1.RolloutDetail
-	31, // 12: dona.v1.RolloutDetail.status:type_name -> dona.v1.RolloutStatus
-	35, // 13: dona.v1.RolloutDetail.spec:type_name -> dona.v1.StartRolloutRequest
-	15, // 14: dona.v1.RolloutDetail.points:type_name -> dona.v1.RolloutPoint
-	36, // 15: dona.v1.RolloutDetail.comparison:type_name -> dona.v1.Comparison
-	14, // 16: dona.v1.RolloutDetail.traffic_after_promotion:type_name -> dona.v1.TrafficAfterPromotion
-	33, // 17: dona.v1.RolloutDetail.traffic:type_name -> dona.v1.TrafficSplit
-	12, // 18: dona.v1.ReleaseActions.actions:type_name -> dona.v1.ReleaseAction
-	13, // 19: dona.v1.ReleaseActions.start:type_name -> dona.v1.RolloutChoices
-	37, // 20: dona.v1.ReleaseAction.control:type_name -> dona.v1.ControlRolloutRequest
-	38, // 21: dona.v1.ReleaseAction.weights:type_name -> dona.v1.SetWeightsRequest
-	33, // 22: dona.v1.ReleaseAction.traffic:type_name -> dona.v1.TrafficSplit
-	15, // 23: dona.v1.TrafficAfterPromotion.points:type_name -> dona.v1.RolloutPoint
-	39, // 24: dona.v1.TrafficAfterPromotion.all:type_name -> dona.v1.ComparedTraffic
-	39, // 25: dona.v1.TrafficAfterPromotion.routes:type_name -> dona.v1.ComparedTraffic
-	32, // 26: dona.v1.RolloutPoint.canary:type_name -> dona.v1.VariantStats
-	32, // 27: dona.v1.RolloutPoint.stable:type_name -> dona.v1.VariantStats
-	18, // 28: dona.v1.ListAuditEntriesReply.entries:type_name -> dona.v1.AuditEntry
-	29, // 29: dona.v1.AuditEntry.detail:type_name -> dona.v1.AuditEntry.DetailEntry
-	22, // 30: dona.v1.AuditEntry.evidence:type_name -> dona.v1.EvidenceRef
-	19, // 31: dona.v1.AuditEntry.text:type_name -> dona.v1.AuditText
-	20, // 32: dona.v1.AuditText.facts:type_name -> dona.v1.AuditFact
-	21, // 33: dona.v1.AuditText.rows:type_name -> dona.v1.AuditRow
-	40, // 34: dona.v1.ExplainRequest.attributes:type_name -> google.protobuf.Struct
-	27, // 35: dona.v1.ExplainReply.stages:type_name -> dona.v1.ExplainStage
-	41, // 36: dona.v1.ExplainReply.endpoint:type_name -> dona.v1.Endpoint
-	28, // 37: dona.v1.ExplainReply.flags:type_name -> dona.v1.ExplainedFlag
-	42, // 38: dona.v1.ExplainedFlag.reason:type_name -> dona.v1.Reason
-	1,  // 39: dona.v1.Insights.ListServiceSummaries:input_type -> dona.v1.ListServiceSummariesRequest
-	6,  // 40: dona.v1.Insights.ListRollouts:input_type -> dona.v1.ListRolloutsRequest
-	8,  // 41: dona.v1.Insights.GetRollout:input_type -> dona.v1.GetRolloutRequest
-	10, // 42: dona.v1.Insights.GetReleaseActions:input_type -> dona.v1.GetReleaseActionsRequest
-	16, // 43: dona.v1.Insights.ListAuditEntries:input_type -> dona.v1.ListAuditEntriesRequest
-	23, // 44: dona.v1.Insights.GetEvidence:input_type -> dona.v1.GetEvidenceRequest
-	25, // 45: dona.v1.Insights.Explain:input_type -> dona.v1.ExplainRequest
-	2,  // 46: dona.v1.Insights.ListServiceSummaries:output_type -> dona.v1.ListServiceSummariesReply
-	7,  // 47: dona.v1.Insights.ListRollouts:output_type -> dona.v1.ListRolloutsReply
-	9,  // 48: dona.v1.Insights.GetRollout:output_type -> dona.v1.RolloutDetail
-	11, // 49: dona.v1.Insights.GetReleaseActions:output_type -> dona.v1.ReleaseActions
-	17, // 50: dona.v1.Insights.ListAuditEntries:output_type -> dona.v1.ListAuditEntriesReply
-	24, // 51: dona.v1.Insights.GetEvidence:output_type -> dona.v1.GetEvidenceReply
-	26, // 52: dona.v1.Insights.Explain:output_type -> dona.v1.ExplainReply
-	46, // [46:53] is the sub-list for method output_type
-	39, // [39:46] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	35, // 10: dona.v1.ServiceSummary.connections:type_name -> dona.v1.ConnectionStatus
+	36, // 11: dona.v1.ServiceSummary.shared:type_name -> dona.v1.SharedService
+	30, // 12: dona.v1.BriefStatus.weights:type_name -> dona.v1.VariantWeight
+	9,  // 13: dona.v1.ListRolloutsReply.rollouts:type_name -> dona.v1.RolloutDetail
+	31, // 14: dona.v1.RolloutDetail.status:type_name -> dona.v1.RolloutStatus
+	37, // 15: dona.v1.RolloutDetail.spec:type_name -> dona.v1.StartRolloutRequest
+	15, // 16: dona.v1.RolloutDetail.points:type_name -> dona.v1.RolloutPoint
+	38, // 17: dona.v1.RolloutDetail.comparison:type_name -> dona.v1.Comparison
+	14, // 18: dona.v1.RolloutDetail.traffic_after_promotion:type_name -> dona.v1.TrafficAfterPromotion
+	33, // 19: dona.v1.RolloutDetail.traffic:type_name -> dona.v1.TrafficSplit
+	12, // 20: dona.v1.ReleaseActions.actions:type_name -> dona.v1.ReleaseAction
+	13, // 21: dona.v1.ReleaseActions.start:type_name -> dona.v1.RolloutChoices
+	39, // 22: dona.v1.ReleaseAction.control:type_name -> dona.v1.ControlRolloutRequest
+	40, // 23: dona.v1.ReleaseAction.weights:type_name -> dona.v1.SetWeightsRequest
+	33, // 24: dona.v1.ReleaseAction.traffic:type_name -> dona.v1.TrafficSplit
+	15, // 25: dona.v1.TrafficAfterPromotion.points:type_name -> dona.v1.RolloutPoint
+	41, // 26: dona.v1.TrafficAfterPromotion.all:type_name -> dona.v1.ComparedTraffic
+	41, // 27: dona.v1.TrafficAfterPromotion.routes:type_name -> dona.v1.ComparedTraffic
+	32, // 28: dona.v1.RolloutPoint.canary:type_name -> dona.v1.VariantStats
+	32, // 29: dona.v1.RolloutPoint.stable:type_name -> dona.v1.VariantStats
+	18, // 30: dona.v1.ListAuditEntriesReply.entries:type_name -> dona.v1.AuditEntry
+	29, // 31: dona.v1.AuditEntry.detail:type_name -> dona.v1.AuditEntry.DetailEntry
+	22, // 32: dona.v1.AuditEntry.evidence:type_name -> dona.v1.EvidenceRef
+	19, // 33: dona.v1.AuditEntry.text:type_name -> dona.v1.AuditText
+	20, // 34: dona.v1.AuditText.facts:type_name -> dona.v1.AuditFact
+	21, // 35: dona.v1.AuditText.rows:type_name -> dona.v1.AuditRow
+	42, // 36: dona.v1.ExplainRequest.attributes:type_name -> google.protobuf.Struct
+	27, // 37: dona.v1.ExplainReply.stages:type_name -> dona.v1.ExplainStage
+	43, // 38: dona.v1.ExplainReply.endpoint:type_name -> dona.v1.Endpoint
+	28, // 39: dona.v1.ExplainReply.flags:type_name -> dona.v1.ExplainedFlag
+	44, // 40: dona.v1.ExplainedFlag.reason:type_name -> dona.v1.Reason
+	1,  // 41: dona.v1.Insights.ListServiceSummaries:input_type -> dona.v1.ListServiceSummariesRequest
+	6,  // 42: dona.v1.Insights.ListRollouts:input_type -> dona.v1.ListRolloutsRequest
+	8,  // 43: dona.v1.Insights.GetRollout:input_type -> dona.v1.GetRolloutRequest
+	10, // 44: dona.v1.Insights.GetReleaseActions:input_type -> dona.v1.GetReleaseActionsRequest
+	16, // 45: dona.v1.Insights.ListAuditEntries:input_type -> dona.v1.ListAuditEntriesRequest
+	23, // 46: dona.v1.Insights.GetEvidence:input_type -> dona.v1.GetEvidenceRequest
+	25, // 47: dona.v1.Insights.Explain:input_type -> dona.v1.ExplainRequest
+	2,  // 48: dona.v1.Insights.ListServiceSummaries:output_type -> dona.v1.ListServiceSummariesReply
+	7,  // 49: dona.v1.Insights.ListRollouts:output_type -> dona.v1.ListRolloutsReply
+	9,  // 50: dona.v1.Insights.GetRollout:output_type -> dona.v1.RolloutDetail
+	11, // 51: dona.v1.Insights.GetReleaseActions:output_type -> dona.v1.ReleaseActions
+	17, // 52: dona.v1.Insights.ListAuditEntries:output_type -> dona.v1.ListAuditEntriesReply
+	24, // 53: dona.v1.Insights.GetEvidence:output_type -> dona.v1.GetEvidenceReply
+	26, // 54: dona.v1.Insights.Explain:output_type -> dona.v1.ExplainReply
+	48, // [48:55] is the sub-list for method output_type
+	41, // [41:48] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_insights_proto_init() }

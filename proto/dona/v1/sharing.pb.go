@@ -68,7 +68,103 @@ func (x CallerList_Plaintext) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CallerList_Plaintext.Descriptor instead.
 func (CallerList_Plaintext) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{1, 0}
+	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{3, 0}
+}
+
+type ChangeConsumersRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Add           []string               `protobuf:"bytes,2,rep,name=add,proto3" json:"add,omitempty"` // service names, or "*"
+	Remove        []string               `protobuf:"bytes,3,rep,name=remove,proto3" json:"remove,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeConsumersRequest) Reset() {
+	*x = ChangeConsumersRequest{}
+	mi := &file_dona_v1_sharing_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeConsumersRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeConsumersRequest) ProtoMessage() {}
+
+func (x *ChangeConsumersRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_sharing_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeConsumersRequest.ProtoReflect.Descriptor instead.
+func (*ChangeConsumersRequest) Descriptor() ([]byte, []int) {
+	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *ChangeConsumersRequest) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *ChangeConsumersRequest) GetAdd() []string {
+	if x != nil {
+		return x.Add
+	}
+	return nil
+}
+
+func (x *ChangeConsumersRequest) GetRemove() []string {
+	if x != nil {
+		return x.Remove
+	}
+	return nil
+}
+
+type ChangeConsumersReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeConsumersReply) Reset() {
+	*x = ChangeConsumersReply{}
+	mi := &file_dona_v1_sharing_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeConsumersReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeConsumersReply) ProtoMessage() {}
+
+func (x *ChangeConsumersReply) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_sharing_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeConsumersReply.ProtoReflect.Descriptor instead.
+func (*ChangeConsumersReply) Descriptor() ([]byte, []int) {
+	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{1}
 }
 
 type WatchCallersRequest struct {
@@ -81,7 +177,7 @@ type WatchCallersRequest struct {
 
 func (x *WatchCallersRequest) Reset() {
 	*x = WatchCallersRequest{}
-	mi := &file_dona_v1_sharing_proto_msgTypes[0]
+	mi := &file_dona_v1_sharing_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -93,7 +189,7 @@ func (x *WatchCallersRequest) String() string {
 func (*WatchCallersRequest) ProtoMessage() {}
 
 func (x *WatchCallersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_sharing_proto_msgTypes[0]
+	mi := &file_dona_v1_sharing_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -106,7 +202,7 @@ func (x *WatchCallersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchCallersRequest.ProtoReflect.Descriptor instead.
 func (*WatchCallersRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{0}
+	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *WatchCallersRequest) GetService() string {
@@ -128,8 +224,8 @@ func (x *WatchCallersRequest) GetTcp() bool {
 type CallerList struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Service string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	// The consumers of the sharing rule, or "*" if the service has none. The rule's regions are
-	// omitted, because a certificate has no region.
+	// The consumers of the sharing rule, and a TCP service itself. It is "*" for any other service
+	// without a rule. The rule's regions are omitted, because a certificate has no region.
 	Consumers []string           `protobuf:"bytes,2,rep,name=consumers,proto3" json:"consumers,omitempty"`
 	Revoked   []*RevokedIdentity `protobuf:"bytes,3,rep,name=revoked,proto3" json:"revoked,omitempty"`
 	// The host cannot read its store, so a list from another host may be newer. The stream ends
@@ -145,7 +241,7 @@ type CallerList struct {
 
 func (x *CallerList) Reset() {
 	*x = CallerList{}
-	mi := &file_dona_v1_sharing_proto_msgTypes[1]
+	mi := &file_dona_v1_sharing_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -157,7 +253,7 @@ func (x *CallerList) String() string {
 func (*CallerList) ProtoMessage() {}
 
 func (x *CallerList) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_sharing_proto_msgTypes[1]
+	mi := &file_dona_v1_sharing_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -170,7 +266,7 @@ func (x *CallerList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerList.ProtoReflect.Descriptor instead.
 func (*CallerList) Descriptor() ([]byte, []int) {
-	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{1}
+	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *CallerList) GetService() string {
@@ -237,7 +333,7 @@ type TcpRoles struct {
 
 func (x *TcpRoles) Reset() {
 	*x = TcpRoles{}
-	mi := &file_dona_v1_sharing_proto_msgTypes[2]
+	mi := &file_dona_v1_sharing_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -249,7 +345,7 @@ func (x *TcpRoles) String() string {
 func (*TcpRoles) ProtoMessage() {}
 
 func (x *TcpRoles) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_sharing_proto_msgTypes[2]
+	mi := &file_dona_v1_sharing_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -262,7 +358,7 @@ func (x *TcpRoles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TcpRoles.ProtoReflect.Descriptor instead.
 func (*TcpRoles) Descriptor() ([]byte, []int) {
-	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{2}
+	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *TcpRoles) GetPrimaries() *PrimaryAssignment {
@@ -300,7 +396,7 @@ type PrimaryAssignment struct {
 
 func (x *PrimaryAssignment) Reset() {
 	*x = PrimaryAssignment{}
-	mi := &file_dona_v1_sharing_proto_msgTypes[3]
+	mi := &file_dona_v1_sharing_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -312,7 +408,7 @@ func (x *PrimaryAssignment) String() string {
 func (*PrimaryAssignment) ProtoMessage() {}
 
 func (x *PrimaryAssignment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_sharing_proto_msgTypes[3]
+	mi := &file_dona_v1_sharing_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -325,7 +421,7 @@ func (x *PrimaryAssignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrimaryAssignment.ProtoReflect.Descriptor instead.
 func (*PrimaryAssignment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{3}
+	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PrimaryAssignment) GetEpoch() uint64 {
@@ -352,7 +448,7 @@ type AssignedPrimary struct {
 
 func (x *AssignedPrimary) Reset() {
 	*x = AssignedPrimary{}
-	mi := &file_dona_v1_sharing_proto_msgTypes[4]
+	mi := &file_dona_v1_sharing_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -364,7 +460,7 @@ func (x *AssignedPrimary) String() string {
 func (*AssignedPrimary) ProtoMessage() {}
 
 func (x *AssignedPrimary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_sharing_proto_msgTypes[4]
+	mi := &file_dona_v1_sharing_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -377,7 +473,7 @@ func (x *AssignedPrimary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AssignedPrimary.ProtoReflect.Descriptor instead.
 func (*AssignedPrimary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{4}
+	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AssignedPrimary) GetId() string {
@@ -404,7 +500,7 @@ type HealthRequest struct {
 
 func (x *HealthRequest) Reset() {
 	*x = HealthRequest{}
-	mi := &file_dona_v1_sharing_proto_msgTypes[5]
+	mi := &file_dona_v1_sharing_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -416,7 +512,7 @@ func (x *HealthRequest) String() string {
 func (*HealthRequest) ProtoMessage() {}
 
 func (x *HealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_sharing_proto_msgTypes[5]
+	mi := &file_dona_v1_sharing_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -429,7 +525,7 @@ func (x *HealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthRequest.ProtoReflect.Descriptor instead.
 func (*HealthRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{5}
+	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *HealthRequest) GetPath() string {
@@ -459,7 +555,7 @@ type RevokedIdentity struct {
 
 func (x *RevokedIdentity) Reset() {
 	*x = RevokedIdentity{}
-	mi := &file_dona_v1_sharing_proto_msgTypes[6]
+	mi := &file_dona_v1_sharing_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -471,7 +567,7 @@ func (x *RevokedIdentity) String() string {
 func (*RevokedIdentity) ProtoMessage() {}
 
 func (x *RevokedIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_sharing_proto_msgTypes[6]
+	mi := &file_dona_v1_sharing_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -484,7 +580,7 @@ func (x *RevokedIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokedIdentity.ProtoReflect.Descriptor instead.
 func (*RevokedIdentity) Descriptor() ([]byte, []int) {
-	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{6}
+	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RevokedIdentity) GetSpiffeIdSha256() []byte {
@@ -505,7 +601,12 @@ var File_dona_v1_sharing_proto protoreflect.FileDescriptor
 
 const file_dona_v1_sharing_proto_rawDesc = "" +
 	"\n" +
-	"\x15dona/v1/sharing.proto\x12\adona.v1\"A\n" +
+	"\x15dona/v1/sharing.proto\x12\adona.v1\"\\\n" +
+	"\x16ChangeConsumersRequest\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x10\n" +
+	"\x03add\x18\x02 \x03(\tR\x03add\x12\x16\n" +
+	"\x06remove\x18\x03 \x03(\tR\x06remove\"\x16\n" +
+	"\x14ChangeConsumersReply\"A\n" +
 	"\x13WatchCallersRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x10\n" +
 	"\x03tcp\x18\x02 \x01(\bR\x03tcp\"\x89\x03\n" +
@@ -540,9 +641,10 @@ const file_dona_v1_sharing_proto_rawDesc = "" +
 	"\x0ereads_response\x18\x02 \x01(\bR\rreadsResponse\"d\n" +
 	"\x0fRevokedIdentity\x12(\n" +
 	"\x10spiffe_id_sha256\x18\x01 \x01(\fR\x0espiffeIdSha256\x12'\n" +
-	"\x0freinstated_unix\x18\x02 \x01(\x03R\x0ereinstatedUnix2N\n" +
+	"\x0freinstated_unix\x18\x02 \x01(\x03R\x0ereinstatedUnix2\xa1\x01\n" +
 	"\aSharing\x12C\n" +
-	"\fWatchCallers\x12\x1c.dona.v1.WatchCallersRequest\x1a\x13.dona.v1.CallerList0\x01B\x8f\x01\n" +
+	"\fWatchCallers\x12\x1c.dona.v1.WatchCallersRequest\x1a\x13.dona.v1.CallerList0\x01\x12Q\n" +
+	"\x0fChangeConsumers\x12\x1f.dona.v1.ChangeConsumersRequest\x1a\x1d.dona.v1.ChangeConsumersReplyB\x8f\x01\n" +
 	"\vcom.dona.v1B\fSharingProtoP\x01Z5github.com/dodona-project/dodona/proto/dona/v1;donav1\xa2\x02\x03DXX\xaa\x02\aDona.V1\xca\x02\aDona\\V1\xe2\x02\x13Dona\\V1\\GPBMetadata\xea\x02\bDona::V1b\x06proto3"
 
 var (
@@ -558,33 +660,37 @@ func file_dona_v1_sharing_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_sharing_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_dona_v1_sharing_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_dona_v1_sharing_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_dona_v1_sharing_proto_goTypes = []any{
-	(CallerList_Plaintext)(0),   // 0: dona.v1.CallerList.Plaintext
-	(*WatchCallersRequest)(nil), // 1: dona.v1.WatchCallersRequest
-	(*CallerList)(nil),          // 2: dona.v1.CallerList
-	(*TcpRoles)(nil),            // 3: dona.v1.TcpRoles
-	(*PrimaryAssignment)(nil),   // 4: dona.v1.PrimaryAssignment
-	(*AssignedPrimary)(nil),     // 5: dona.v1.AssignedPrimary
-	(*HealthRequest)(nil),       // 6: dona.v1.HealthRequest
-	(*RevokedIdentity)(nil),     // 7: dona.v1.RevokedIdentity
-	nil,                         // 8: dona.v1.PrimaryAssignment.ByRegionEntry
+	(CallerList_Plaintext)(0),      // 0: dona.v1.CallerList.Plaintext
+	(*ChangeConsumersRequest)(nil), // 1: dona.v1.ChangeConsumersRequest
+	(*ChangeConsumersReply)(nil),   // 2: dona.v1.ChangeConsumersReply
+	(*WatchCallersRequest)(nil),    // 3: dona.v1.WatchCallersRequest
+	(*CallerList)(nil),             // 4: dona.v1.CallerList
+	(*TcpRoles)(nil),               // 5: dona.v1.TcpRoles
+	(*PrimaryAssignment)(nil),      // 6: dona.v1.PrimaryAssignment
+	(*AssignedPrimary)(nil),        // 7: dona.v1.AssignedPrimary
+	(*HealthRequest)(nil),          // 8: dona.v1.HealthRequest
+	(*RevokedIdentity)(nil),        // 9: dona.v1.RevokedIdentity
+	nil,                            // 10: dona.v1.PrimaryAssignment.ByRegionEntry
 }
 var file_dona_v1_sharing_proto_depIdxs = []int32{
-	7, // 0: dona.v1.CallerList.revoked:type_name -> dona.v1.RevokedIdentity
-	0, // 1: dona.v1.CallerList.plaintext:type_name -> dona.v1.CallerList.Plaintext
-	6, // 2: dona.v1.CallerList.health_requests:type_name -> dona.v1.HealthRequest
-	3, // 3: dona.v1.CallerList.tcp:type_name -> dona.v1.TcpRoles
-	4, // 4: dona.v1.TcpRoles.primaries:type_name -> dona.v1.PrimaryAssignment
-	8, // 5: dona.v1.PrimaryAssignment.by_region:type_name -> dona.v1.PrimaryAssignment.ByRegionEntry
-	5, // 6: dona.v1.PrimaryAssignment.ByRegionEntry.value:type_name -> dona.v1.AssignedPrimary
-	1, // 7: dona.v1.Sharing.WatchCallers:input_type -> dona.v1.WatchCallersRequest
-	2, // 8: dona.v1.Sharing.WatchCallers:output_type -> dona.v1.CallerList
-	8, // [8:9] is the sub-list for method output_type
-	7, // [7:8] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	9,  // 0: dona.v1.CallerList.revoked:type_name -> dona.v1.RevokedIdentity
+	0,  // 1: dona.v1.CallerList.plaintext:type_name -> dona.v1.CallerList.Plaintext
+	8,  // 2: dona.v1.CallerList.health_requests:type_name -> dona.v1.HealthRequest
+	5,  // 3: dona.v1.CallerList.tcp:type_name -> dona.v1.TcpRoles
+	6,  // 4: dona.v1.TcpRoles.primaries:type_name -> dona.v1.PrimaryAssignment
+	10, // 5: dona.v1.PrimaryAssignment.by_region:type_name -> dona.v1.PrimaryAssignment.ByRegionEntry
+	7,  // 6: dona.v1.PrimaryAssignment.ByRegionEntry.value:type_name -> dona.v1.AssignedPrimary
+	3,  // 7: dona.v1.Sharing.WatchCallers:input_type -> dona.v1.WatchCallersRequest
+	1,  // 8: dona.v1.Sharing.ChangeConsumers:input_type -> dona.v1.ChangeConsumersRequest
+	4,  // 9: dona.v1.Sharing.WatchCallers:output_type -> dona.v1.CallerList
+	2,  // 10: dona.v1.Sharing.ChangeConsumers:output_type -> dona.v1.ChangeConsumersReply
+	9,  // [9:11] is the sub-list for method output_type
+	7,  // [7:9] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_sharing_proto_init() }
@@ -598,7 +704,7 @@ func file_dona_v1_sharing_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_sharing_proto_rawDesc), len(file_dona_v1_sharing_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   8,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,7 +19,8 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Sharing_WatchCallers_FullMethodName = "/dona.v1.Sharing/WatchCallers"
+	Sharing_WatchCallers_FullMethodName    = "/dona.v1.Sharing/WatchCallers"
+	Sharing_ChangeConsumers_FullMethodName = "/dona.v1.Sharing/ChangeConsumers"
 )
 
 // SharingClient is the client API for Sharing service.
@@ -40,6 +41,22 @@ type SharingClient interface {
 	//
 	// Audit: none.
 	WatchCallers(ctx context.Context, in *WatchCallersRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CallerList], error)
+	// Adds consumers to a service's sharing rule and removes others, in one transaction. The
+	// rule keeps its regions. If no consumer is left, the service admits no other. Adding
+	// creates the service if needed, and adding a listed consumer is a no-op.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: a name is invalid or repeated, there is none, or the rule would have
+	//   more than 500.
+	// - NOT_FOUND: a consumer to remove is not in the rule.
+	// - FAILED_PRECONDITION: the service is in use and admits everyone without a rule, or it
+	//   would still admit a removed consumer.
+	// - RESOURCE_EXHAUSTED: the service limit is reached.
+	//
+	// Durability: durable.
+	//
+	// Audit: `shared.set`.
+	ChangeConsumers(ctx context.Context, in *ChangeConsumersRequest, opts ...grpc.CallOption) (*ChangeConsumersReply, error)
 }
 
 type sharingClient struct {
@@ -69,6 +86,16 @@ func (c *sharingClient) WatchCallers(ctx context.Context, in *WatchCallersReques
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Sharing_WatchCallersClient = grpc.ServerStreamingClient[CallerList]
 
+func (c *sharingClient) ChangeConsumers(ctx context.Context, in *ChangeConsumersRequest, opts ...grpc.CallOption) (*ChangeConsumersReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ChangeConsumersReply)
+	err := c.cc.Invoke(ctx, Sharing_ChangeConsumers_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // SharingServer is the server API for Sharing service.
 // All implementations must embed UnimplementedSharingServer
 // for forward compatibility.
@@ -87,6 +114,22 @@ type SharingServer interface {
 	//
 	// Audit: none.
 	WatchCallers(*WatchCallersRequest, grpc.ServerStreamingServer[CallerList]) error
+	// Adds consumers to a service's sharing rule and removes others, in one transaction. The
+	// rule keeps its regions. If no consumer is left, the service admits no other. Adding
+	// creates the service if needed, and adding a listed consumer is a no-op.
+	//
+	// Errors:
+	// - INVALID_ARGUMENT: a name is invalid or repeated, there is none, or the rule would have
+	//   more than 500.
+	// - NOT_FOUND: a consumer to remove is not in the rule.
+	// - FAILED_PRECONDITION: the service is in use and admits everyone without a rule, or it
+	//   would still admit a removed consumer.
+	// - RESOURCE_EXHAUSTED: the service limit is reached.
+	//
+	// Durability: durable.
+	//
+	// Audit: `shared.set`.
+	ChangeConsumers(context.Context, *ChangeConsumersRequest) (*ChangeConsumersReply, error)
 	mustEmbedUnimplementedSharingServer()
 }
 
@@ -99,6 +142,9 @@ type UnimplementedSharingServer struct{}
 
 func (UnimplementedSharingServer) WatchCallers(*WatchCallersRequest, grpc.ServerStreamingServer[CallerList]) error {
 	return status.Error(codes.Unimplemented, "method WatchCallers not implemented")
+}
+func (UnimplementedSharingServer) ChangeConsumers(context.Context, *ChangeConsumersRequest) (*ChangeConsumersReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ChangeConsumers not implemented")
 }
 func (UnimplementedSharingServer) mustEmbedUnimplementedSharingServer() {}
 func (UnimplementedSharingServer) testEmbeddedByValue()                 {}
@@ -132,13 +178,36 @@ func _Sharing_WatchCallers_Handler(srv interface{}, stream grpc.ServerStream) er
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Sharing_WatchCallersServer = grpc.ServerStreamingServer[CallerList]
 
+func _Sharing_ChangeConsumers_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ChangeConsumersRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SharingServer).ChangeConsumers(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Sharing_ChangeConsumers_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SharingServer).ChangeConsumers(ctx, req.(*ChangeConsumersRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Sharing_ServiceDesc is the grpc.ServiceDesc for Sharing service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var Sharing_ServiceDesc = grpc.ServiceDesc{
 	ServiceName: "dona.v1.Sharing",
 	HandlerType: (*SharingServer)(nil),
-	Methods:     []grpc.MethodDesc{},
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "ChangeConsumers",
+			Handler:    _Sharing_ChangeConsumers_Handler,
+		},
+	},
 	Streams: []grpc.StreamDesc{
 		{
 			StreamName:    "WatchCallers",

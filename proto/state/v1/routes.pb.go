@@ -22,6 +22,55 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type SharedState_Origin int32
+
+const (
+	SharedState_ORIGIN_UNSPECIFIED SharedState_Origin = 0 // an admin set it
+	SharedState_ORIGIN_TCP_DEFAULT SharedState_Origin = 1 // it has no consumers, and stands for a TCP service's lack of a rule
+	SharedState_ORIGIN_UPGRADE     SharedState_Origin = 2 // the hosts derived it from the callers of a TCP service that was open
+)
+
+// Enum value maps for SharedState_Origin.
+var (
+	SharedState_Origin_name = map[int32]string{
+		0: "ORIGIN_UNSPECIFIED",
+		1: "ORIGIN_TCP_DEFAULT",
+		2: "ORIGIN_UPGRADE",
+	}
+	SharedState_Origin_value = map[string]int32{
+		"ORIGIN_UNSPECIFIED": 0,
+		"ORIGIN_TCP_DEFAULT": 1,
+		"ORIGIN_UPGRADE":     2,
+	}
+)
+
+func (x SharedState_Origin) Enum() *SharedState_Origin {
+	p := new(SharedState_Origin)
+	*p = x
+	return p
+}
+
+func (x SharedState_Origin) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (SharedState_Origin) Descriptor() protoreflect.EnumDescriptor {
+	return file_state_v1_routes_proto_enumTypes[0].Descriptor()
+}
+
+func (SharedState_Origin) Type() protoreflect.EnumType {
+	return &file_state_v1_routes_proto_enumTypes[0]
+}
+
+func (x SharedState_Origin) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use SharedState_Origin.Descriptor instead.
+func (SharedState_Origin) EnumDescriptor() ([]byte, []int) {
+	return file_state_v1_routes_proto_rawDescGZIP(), []int{1, 0}
+}
+
 // ingress/<sha256 of the host, a zero byte and the path prefix, in hex>; index
 // svc/<service>/ingress, of the same hex. One record a (host, prefix), so that no
 // two services claim one.
@@ -73,6 +122,7 @@ func (x *IngressState) GetIngress() *v1.Ingress {
 type SharedState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Shared        *v1.SharedService      `protobuf:"bytes,1,opt,name=shared,proto3" json:"shared,omitempty"`
+	Origin        SharedState_Origin     `protobuf:"varint,2,opt,name=origin,proto3,enum=state.v1.SharedState_Origin" json:"origin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -114,15 +164,27 @@ func (x *SharedState) GetShared() *v1.SharedService {
 	return nil
 }
 
+func (x *SharedState) GetOrigin() SharedState_Origin {
+	if x != nil {
+		return x.Origin
+	}
+	return SharedState_ORIGIN_UNSPECIFIED
+}
+
 var File_state_v1_routes_proto protoreflect.FileDescriptor
 
 const file_state_v1_routes_proto_rawDesc = "" +
 	"\n" +
 	"\x15state/v1/routes.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\":\n" +
 	"\fIngressState\x12*\n" +
-	"\aingress\x18\x01 \x01(\v2\x10.dona.v1.IngressR\aingress\"=\n" +
+	"\aingress\x18\x01 \x01(\v2\x10.dona.v1.IngressR\aingress\"\xc1\x01\n" +
 	"\vSharedState\x12.\n" +
-	"\x06shared\x18\x01 \x01(\v2\x16.dona.v1.SharedServiceR\x06sharedB\x95\x01\n" +
+	"\x06shared\x18\x01 \x01(\v2\x16.dona.v1.SharedServiceR\x06shared\x124\n" +
+	"\x06origin\x18\x02 \x01(\x0e2\x1c.state.v1.SharedState.OriginR\x06origin\"L\n" +
+	"\x06Origin\x12\x16\n" +
+	"\x12ORIGIN_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12ORIGIN_TCP_DEFAULT\x10\x01\x12\x12\n" +
+	"\x0eORIGIN_UPGRADE\x10\x02B\x95\x01\n" +
 	"\fcom.state.v1B\vRoutesProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -137,21 +199,24 @@ func file_state_v1_routes_proto_rawDescGZIP() []byte {
 	return file_state_v1_routes_proto_rawDescData
 }
 
+var file_state_v1_routes_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_state_v1_routes_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
 var file_state_v1_routes_proto_goTypes = []any{
-	(*IngressState)(nil),     // 0: state.v1.IngressState
-	(*SharedState)(nil),      // 1: state.v1.SharedState
-	(*v1.Ingress)(nil),       // 2: dona.v1.Ingress
-	(*v1.SharedService)(nil), // 3: dona.v1.SharedService
+	(SharedState_Origin)(0),  // 0: state.v1.SharedState.Origin
+	(*IngressState)(nil),     // 1: state.v1.IngressState
+	(*SharedState)(nil),      // 2: state.v1.SharedState
+	(*v1.Ingress)(nil),       // 3: dona.v1.Ingress
+	(*v1.SharedService)(nil), // 4: dona.v1.SharedService
 }
 var file_state_v1_routes_proto_depIdxs = []int32{
-	2, // 0: state.v1.IngressState.ingress:type_name -> dona.v1.Ingress
-	3, // 1: state.v1.SharedState.shared:type_name -> dona.v1.SharedService
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	3, // 0: state.v1.IngressState.ingress:type_name -> dona.v1.Ingress
+	4, // 1: state.v1.SharedState.shared:type_name -> dona.v1.SharedService
+	0, // 2: state.v1.SharedState.origin:type_name -> state.v1.SharedState.Origin
+	3, // [3:3] is the sub-list for method output_type
+	3, // [3:3] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_routes_proto_init() }
@@ -164,13 +229,14 @@ func file_state_v1_routes_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_routes_proto_rawDesc), len(file_state_v1_routes_proto_rawDesc)),
-			NumEnums:      0,
+			NumEnums:      1,
 			NumMessages:   2,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_state_v1_routes_proto_goTypes,
 		DependencyIndexes: file_state_v1_routes_proto_depIdxs,
+		EnumInfos:         file_state_v1_routes_proto_enumTypes,
 		MessageInfos:      file_state_v1_routes_proto_msgTypes,
 	}.Build()
 	File_state_v1_routes_proto = out.File

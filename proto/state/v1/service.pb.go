@@ -1099,6 +1099,7 @@ type TcpRule struct {
 	// With balanced: the endpoints that are registered as replicas get the connections, and the others none.
 	BalancesReplicas bool            `protobuf:"varint,8,opt,name=balances_replicas,json=balancesReplicas,proto3" json:"balances_replicas,omitempty"`
 	Outside          TcpRule_Outside `protobuf:"varint,9,opt,name=outside,proto3,enum=state.v1.TcpRule_Outside" json:"outside,omitempty"`
+	RequiresSharing  bool            `protobuf:"varint,10,opt,name=requires_sharing,json=requiresSharing,proto3" json:"requires_sharing,omitempty"` // without a sharing rule it admits nobody; absent until the upgrade from 0.10.0 has given it one
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1194,6 +1195,13 @@ func (x *TcpRule) GetOutside() TcpRule_Outside {
 		return x.Outside
 	}
 	return TcpRule_OUTSIDE_UNSPECIFIED
+}
+
+func (x *TcpRule) GetRequiresSharing() bool {
+	if x != nil {
+		return x.RequiresSharing
+	}
+	return false
 }
 
 type PrimaryEndpoint struct {
@@ -3575,7 +3583,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\tconfirmed\x18\x03 \x03(\tR\tconfirmed\"_\n" +
 	"\rPlaintextRule\x123\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1d.dona.v1.CallerList.PlaintextR\x05state\x12\x19\n" +
-	"\bby_admin\x18\x02 \x01(\bR\abyAdmin\"\xfa\x03\n" +
+	"\bby_admin\x18\x02 \x01(\bR\abyAdmin\"\xa5\x04\n" +
 	"\aTcpRule\x12>\n" +
 	"\tprimaries\x18\x01 \x03(\v2 .state.v1.TcpRule.PrimariesEntryR\tprimaries\x12\x16\n" +
 	"\x06manual\x18\x02 \x01(\bR\x06manual\x12\x18\n" +
@@ -3585,7 +3593,9 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\bby_probe\x18\x06 \x01(\bR\abyProbe\x12\x12\n" +
 	"\x04lost\x18\a \x01(\bR\x04lost\x12+\n" +
 	"\x11balances_replicas\x18\b \x01(\bR\x10balancesReplicas\x123\n" +
-	"\aoutside\x18\t \x01(\x0e2\x19.state.v1.TcpRule.OutsideR\aoutside\x1aW\n" +
+	"\aoutside\x18\t \x01(\x0e2\x19.state.v1.TcpRule.OutsideR\aoutside\x12)\n" +
+	"\x10requires_sharing\x18\n" +
+	" \x01(\bR\x0frequiresSharing\x1aW\n" +
 	"\x0ePrimariesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
 	"\x05value\x18\x02 \x01(\v2\x19.state.v1.PrimaryEndpointR\x05value:\x028\x01\"a\n" +
