@@ -18,6 +18,7 @@ type IngressWatch struct {
 	refresh  time.Duration
 	apply    func([]*donav1.Ingress) error
 
+	disk    cacheWriter
 	problem atomic.Pointer[error]
 	loaded  atomic.Bool
 	ready   chan struct{} // closed with the first rules
@@ -31,7 +32,10 @@ func (c *Client) NewIngressWatch(services []string, refresh time.Duration, apply
 }
 
 // Run watches until ctx ends. Start it with [Client.Go].
-func (w *IngressWatch) Run(ctx context.Context) { w.client.startWatch(ctx, w) }
+func (w *IngressWatch) Run(ctx context.Context) {
+	w.client.work.Go(func() { w.disk.retry(ctx) })
+	w.client.startWatch(ctx, w)
+}
 
 // Ready waits for the first rules.
 func (w *IngressWatch) Ready(ctx context.Context) error {
@@ -135,7 +139,7 @@ func (w *IngressWatch) saveCached(rules []*donav1.Ingress) {
 	if dir == nil {
 		return
 	}
-	if err := dir.SaveIngress(w.cacheScope(), rules); err != nil {
+	if err := w.disk.write(func() error { return dir.SaveIngress(w.cacheScope(), rules) }); err != nil {
 		w.client.opts.Log.Warn("could not cache the ingress rules", "error", err)
 	}
 }

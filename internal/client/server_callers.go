@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/client/cache"
 	"github.com/dodona-project/dodona/internal/client/mtls"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -40,6 +41,7 @@ func (c *Client) openGate() (*mtls.Gate, error) {
 type callersWatcher struct {
 	client  *Client
 	gate    *mtls.Gate
+	disk    cacheWriter
 	problem string // the last one that was logged
 }
 
@@ -47,6 +49,7 @@ type callersWatcher struct {
 func (w *callersWatcher) run(ctx context.Context) {
 	defer w.gate.Settle()
 	w.loadCached()
+	w.client.work.Go(func() { w.disk.retry(ctx) })
 	w.client.startWatch(ctx, w)
 }
 
@@ -82,13 +85,20 @@ func (w *callersWatcher) useStale(list *donav1.CallerList, _ *host) {
 func (w *callersWatcher) use(list *donav1.CallerList) {
 	w.gate.Use(list)
 	w.gate.Settle()
+	w.save(list)
+}
+
+// save reports whether the previous list is gone, so that a restart cannot bring it back.
+func (w *callersWatcher) save(list *donav1.CallerList) (previousGone bool) {
 	dir := w.client.cache.dir()
 	if dir == nil {
-		return
+		return true
 	}
-	if err := dir.SaveCallers(list); err != nil {
+	err := w.disk.write(func() error { return dir.SaveCallers(list) })
+	if err != nil {
 		w.client.opts.Log.Warn("could not cache the list of callers", "error", err)
 	}
+	return !errors.Is(err, cache.ErrOutdated)
 }
 
 func (w *callersWatcher) loadCached() {

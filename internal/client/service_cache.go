@@ -14,8 +14,8 @@ const (
 	// saveEvery is the least time between two writes of a service's snapshot to disk:
 	// a write costs what the snapshot weighs, not what changed.
 	saveEvery = time.Second
-	// restoreEvery is how often a snapshot is written again if its file is gone. A denied caller
-	// that shares the directory deletes it.
+	// restoreEvery is how often a failed write is repeated, and a snapshot is written again if its
+	// file is gone. A denied caller that shares the directory deletes it.
 	restoreEvery = 10 * time.Second
 )
 
@@ -32,14 +32,14 @@ func (s *Service) saveSoon() {
 // ends, beside the watch: a slow disk delays no decision.
 func (s *Service) keep(ctx context.Context) {
 	defer s.flush()
-	var restore <-chan time.Time
-	if !s.client.cache.isDefault() {
-		restore = time.Tick(restoreEvery)
-	}
+	restore := time.Tick(restoreEvery)
 	for {
 		select {
 		case <-s.save:
 		case <-restore:
+			if s.client.cache.isDefault() && s.unsaved.Load() == nil {
+				continue
+			}
 		case <-ctx.Done():
 			return
 		}
@@ -65,13 +65,12 @@ func (s *Service) flush() {
 		return
 	}
 	first := s.saved == nil
-	newRules := first || !sameRules(s.saved.Config(), next.Config())
 	dir.LastWins = dir.LastWins || first // a higher version may be from a store that no longer exists
 	err := dir.Save(next.Config(), time.Now())
 	if err == nil {
 		s.saved = next
-	} else if newRules && hasRules(next.Config()) {
-		err = errors.Join(err, dir.Remove(s.name))
+	} else {
+		s.unsaved.CompareAndSwap(nil, next) // or the last one written would replace a deleted file
 	}
 	if err == nil && first {
 		notShared, revoked := s.denialRecords()

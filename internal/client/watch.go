@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/internal/client/cache"
 	"github.com/dodona-project/dodona/internal/client/hosts"
 	"github.com/dodona-project/dodona/internal/client/inflight"
 	"github.com/dodona-project/dodona/internal/routing/mirror"
@@ -26,6 +27,7 @@ type held struct {
 	// provisional is set for a snapshot from the default cache. Any host's snapshot replaces it,
 	// because the cluster may have been recreated with the same CA.
 	provisional bool
+	ownPrimary  bool // it differs from the host's snapshot; see keepPrimary
 }
 
 func (h *held) version() uint64 {
@@ -36,9 +38,9 @@ func (h *held) version() uint64 {
 }
 
 // isOtherView reports whether a host's snapshot of the held version may differ from the held one,
-// because that was made for another caller or for another place.
+// because that was made for another caller or for another place, or has the caller's own primary.
 func (h *held) isOtherView(next *mirror.Snapshot) bool {
-	return h.fromDisk || !proto.Equal(h.snapshot.Config().GetBoundaries(), next.Config().GetBoundaries())
+	return h.fromDisk || h.ownPrimary || !proto.Equal(h.snapshot.Config().GetBoundaries(), next.Config().GetBoundaries())
 }
 
 // base returns the snapshot on which hosts must build, or nil.
@@ -211,6 +213,10 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 	if have != nil && version < have.Version() {
 		return false, fmt.Errorf("version %d is lower than %d from %s: %w", version, have.Version(), s.held.where, errBehind)
 	}
+	next, err = s.keepPrimary(next)
+	if err != nil {
+		return false, err
+	}
 	sameVersion := have != nil && version == have.Version() && version > 0
 	if sameVersion && !s.held.isOtherView(next) {
 		if next.Checksum() != have.Checksum() {
@@ -218,7 +224,9 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 				version, next.Checksum(), s.held.where, have.Checksum())
 		}
 		if sameOutsideChecksum(next.Config(), have.Config()) {
-			s.received = have // the same: one copy is enough
+			if next == s.received {
+				s.received = have // the same: one copy is enough
+			}
 			s.setCookieKey(next.Config().GetCookieKey())
 			s.use(s.held.program, h)
 			return true, nil
@@ -232,24 +240,14 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 		return false, nil
 	}
 	previous := s.held
-	s.held = held{snapshot: next, program: program, where: "host " + h.address}
+	s.held = held{snapshot: next, program: program, where: "host " + h.address, ownPrimary: next != s.received}
 	s.setCookieKey(next.Config().GetCookieKey())
 	s.saveSoon() // first, because the client may be closed as soon as the snapshot is in use
 	s.use(program, h)
-	if previous.snapshot != nil && !sameRules(previous.snapshot.Config(), next.Config()) {
+	if previous.snapshot != nil && !cache.SameRules(previous.snapshot.Config(), next.Config()) {
 		s.flush() // or a crash would bring the previous rules back
 	}
 	return true, nil
-}
-
-func hasRules(s *donav1.ConfigSnapshot) bool {
-	confined := s.GetBoundaries() != nil && !s.GetBoundaries().GetExempt()
-	return confined || len(s.GetResidency().GetAllowedRegions()) > 0
-}
-
-func sameRules(a, b *donav1.ConfigSnapshot) bool {
-	sameRegions := proto.Equal(a.GetBoundaries(), b.GetBoundaries()) && proto.Equal(a.GetResidency(), b.GetResidency())
-	return sameRegions && proto.Equal(a.GetConnection(), b.GetConnection())
 }
 
 // sameOutsideChecksum compares the fields in which hosts of different releases can disagree

@@ -10,7 +10,8 @@
 // The directory also holds unsent reports; see [Unsent].
 //
 // Files are replaced atomically and have mode 0600. Processes can share a directory: they
-// compare versions and write under a directory lock, so the newest version wins.
+// compare versions and write under a directory lock, so the newest version wins. A file with a
+// withdrawn rule is deleted if it cannot be replaced, as on a full disk.
 package cache
 
 import (
@@ -192,7 +193,7 @@ func encode(prefix []byte, s *donav1.ConfigSnapshot, saved time.Time) ([]byte, e
 }
 
 // Save keeps a full snapshot with its checksum, unless a newer version is kept
-// already.
+// already. If that fails, it deletes a file with rules that the snapshot has withdrawn.
 func (d *Dir) Save(s *donav1.ConfigSnapshot, now time.Time) error {
 	region := protowire.AppendString(protowire.AppendTag(nil, regionField, protowire.BytesType), d.Region)
 	b, err := encode(region, s, now)
@@ -200,7 +201,7 @@ func (d *Dir) Save(s *donav1.ConfigSnapshot, now time.Time) error {
 		return fmt.Errorf("cache snapshot: %w", err)
 	}
 	if len(b) > MaxFile {
-		return fmt.Errorf("cache snapshot: %d bytes exceed the limit of %d", len(b), MaxFile)
+		return errors.Join(fmt.Errorf("cache snapshot: %d bytes exceed the limit of %d", len(b), MaxFile), d.Remove(s.GetService()))
 	}
 	if err := os.MkdirAll(d.Path, 0o700); err != nil {
 		return fmt.Errorf("cache snapshot: %w", err)
@@ -209,7 +210,11 @@ func (d *Dir) Save(s *donav1.ConfigSnapshot, now time.Time) error {
 	if !d.LastWins && d.hasNewer(s) {
 		return nil
 	}
-	if err := d.replace(s.GetService(), b); err != nil {
+	revokes := func() bool {
+		kept, err := d.Load(s.GetService())
+		return err != nil || revokesRoutes(kept.Snapshot.Config(), s)
+	}
+	if err := d.replaceRules(replacement{name: s.GetService(), content: b, durable: s.GetConnection().GetTcp(), revokes: revokes}); err != nil {
 		return fmt.Errorf("save snapshot: %w", err)
 	}
 	return nil

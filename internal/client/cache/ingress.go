@@ -16,7 +16,10 @@ func ingressFile(scope string) string {
 
 // SaveIngress stores the ingress rules that are visible in a scope.
 func (d *Dir) SaveIngress(scope string, rules []*donav1.Ingress) error {
-	return d.saveMessage(ingressFormat, ingressFile(scope), &donav1.IngressRules{Rules: rules})
+	return d.saveMessage(ingressFormat, ingressFile(scope), &donav1.IngressRules{Rules: rules}, func() bool {
+		old, err := d.LoadIngress(scope)
+		return err != nil || revokesIngress(old, rules)
+	})
 }
 
 // LoadIngress returns the rules that SaveIngress stored, or fs.ErrNotExist.

@@ -30,7 +30,8 @@ func (f messageFormat) decode(content []byte, message proto.Message) bool {
 	return intact && proto.Unmarshal(content[sha256.Size:], message) == nil
 }
 
-func (d *Dir) saveMessage(format messageFormat, name string, message proto.Message) error {
+// saveMessage replaces a file; see replacement for revokes.
+func (d *Dir) saveMessage(format messageFormat, name string, message proto.Message, revokes func() bool) error {
 	content, err := format.encode(message)
 	if err != nil {
 		return err
@@ -38,7 +39,7 @@ func (d *Dir) saveMessage(format messageFormat, name string, message proto.Messa
 	if err := os.MkdirAll(d.Path, 0o700); err != nil {
 		return err
 	}
-	return d.replace(name, content)
+	return d.replaceRules(replacement{name: name, content: content, durable: true, revokes: revokes})
 }
 
 func (d *Dir) loadMessage(format messageFormat, name string, message proto.Message) error {

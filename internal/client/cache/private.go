@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"syscall"
 )
 
 // Private is the default cache: one directory for each key and set of CAs. It is safe for
@@ -44,6 +45,9 @@ func OpenPrivate(base, key string, authorities func() []*x509.Certificate) (*Pri
 		}
 	}
 	probe, err := os.CreateTemp(dir, ".writable-*")
+	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+		return p, nil // or its files would outlast the rules that this process learns
+	}
 	if err != nil {
 		return nil, err
 	}
