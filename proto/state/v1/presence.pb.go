@@ -503,8 +503,9 @@ func (x *Caller) GetMerged() *MergedCallers {
 type CallerWatch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`                // its snapshot is no older than this; 0 = it has none
-	SinceMs       int64                  `protobuf:"varint,3,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"` // an account that reaches beyond this time replaces version
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`                               // its snapshot is no older than this; 0 = it has none
+	SinceMs       int64                  `protobuf:"varint,3,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`                // an account that reaches beyond this time replaces version
+	PrimaryEpoch  uint64                 `protobuf:"varint,4,opt,name=primary_epoch,json=primaryEpoch,proto3" json:"primary_epoch,omitempty"` // the latest that it has confirmed, if it is a TCP service
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -556,6 +557,13 @@ func (x *CallerWatch) GetVersion() uint64 {
 func (x *CallerWatch) GetSinceMs() int64 {
 	if x != nil {
 		return x.SinceMs
+	}
+	return 0
+}
+
+func (x *CallerWatch) GetPrimaryEpoch() uint64 {
+	if x != nil {
+		return x.PrimaryEpoch
 	}
 	return 0
 }
@@ -738,11 +746,12 @@ const file_state_v1_presence_proto_rawDesc = "" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eKIND_ACCOUNTED\x10\x01\x12\f\n" +
-	"\bKIND_XDS\x10\x02\"\\\n" +
+	"\bKIND_XDS\x10\x02\"\x81\x01\n" +
 	"\vCallerWatch\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x19\n" +
-	"\bsince_ms\x18\x03 \x01(\x03R\asinceMs\"b\n" +
+	"\bsince_ms\x18\x03 \x01(\x03R\asinceMs\x12#\n" +
+	"\rprimary_epoch\x18\x04 \x01(\x04R\fprimaryEpoch\"b\n" +
 	"\rMergedCallers\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12'\n" +
 	"\x0fregions_version\x18\x02 \x01(\x04R\x0eregionsVersion\x12\x12\n" +

@@ -76,7 +76,7 @@ func (x TcpRule_Outside) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TcpRule_Outside.Descriptor instead.
 func (TcpRule_Outside) EnumDescriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{11, 0}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{12, 0}
 }
 
 type VariantRecord_Stage int32
@@ -128,7 +128,7 @@ func (x VariantRecord_Stage) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use VariantRecord_Stage.Descriptor instead.
 func (VariantRecord_Stage) EnumDescriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{25, 0}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{26, 0}
 }
 
 // svc/<service>/head. Rewritten by every commit that changes what shapes the
@@ -722,14 +722,15 @@ type EndpointState struct {
 	Failure      string                 `protobuf:"bytes,13,opt,name=failure,proto3" json:"failure,omitempty"`                      // why it has failed or, if it only drains, why it is not healthy yet
 	Misplaced    bool                   `protobuf:"varint,14,opt,name=misplaced,proto3" json:"misplaced,omitempty"`                 // its address lies only in other regions' networks, so the head does not count it as live
 	// Snapshots with a higher version have this registration. If it is absent, it is estimated.
-	AfterVersion   *uint64 `protobuf:"varint,15,opt,name=after_version,json=afterVersion,proto3,oneof" json:"after_version,omitempty"`
-	Tcp            bool    `protobuf:"varint,16,opt,name=tcp,proto3" json:"tcp,omitempty"`
-	ExposedAddress string  `protobuf:"bytes,17,opt,name=exposed_address,json=exposedAddress,proto3" json:"exposed_address,omitempty"` // where the application is reachable without mTLS
-	LacksMtls      bool    `protobuf:"varint,18,opt,name=lacks_mtls,json=lacksMtls,proto3" json:"lacks_mtls,omitempty"`               // its service forbids plaintext, so the head does not count it as live
-	HasTests       bool    `protobuf:"varint,19,opt,name=has_tests,json=hasTests,proto3" json:"has_tests,omitempty"`
-	Replica        bool    `protobuf:"varint,20,opt,name=replica,proto3" json:"replica,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	AfterVersion    *uint64 `protobuf:"varint,15,opt,name=after_version,json=afterVersion,proto3,oneof" json:"after_version,omitempty"`
+	Tcp             bool    `protobuf:"varint,16,opt,name=tcp,proto3" json:"tcp,omitempty"`
+	ExposedAddress  string  `protobuf:"bytes,17,opt,name=exposed_address,json=exposedAddress,proto3" json:"exposed_address,omitempty"` // where the application is reachable without mTLS
+	LacksMtls       bool    `protobuf:"varint,18,opt,name=lacks_mtls,json=lacksMtls,proto3" json:"lacks_mtls,omitempty"`               // its service forbids plaintext, so the head does not count it as live
+	HasTests        bool    `protobuf:"varint,19,opt,name=has_tests,json=hasTests,proto3" json:"has_tests,omitempty"`
+	Replica         bool    `protobuf:"varint,20,opt,name=replica,proto3" json:"replica,omitempty"`
+	EnforcesPrimary bool    `protobuf:"varint,21,opt,name=enforces_primary,json=enforcesPrimary,proto3" json:"enforces_primary,omitempty"` // its mTLS port refuses sessions unless it is a primary
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *EndpointState) Reset() {
@@ -902,6 +903,13 @@ func (x *EndpointState) GetReplica() bool {
 	return false
 }
 
+func (x *EndpointState) GetEnforcesPrimary() bool {
+	if x != nil {
+		return x.EnforcesPrimary
+	}
+	return false
+}
+
 // shared/<service>/connections: absent until a service has mTLS, TCP or a plaintext setting.
 type Connections struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -974,10 +982,11 @@ func (x *Connections) GetHandover() *Handover {
 // The progress of the latest switch of a primary.
 type Handover struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The endpoints that it took callers from, and those that an earlier switch has left unfenced.
-	Former        []*PrimaryEndpoint `protobuf:"bytes,1,rep,name=former,proto3" json:"former,omitempty"`
-	Successors    []string           `protobuf:"bytes,2,rep,name=successors,proto3" json:"successors,omitempty"` // the IDs of the endpoints that it made a primary
-	Confirmed     []string           `protobuf:"bytes,3,rep,name=confirmed,proto3" json:"confirmed,omitempty"`   // the IDs of those above whose ports enforce it
+	Epoch uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// The endpoints that it took callers from, after those that earlier switches have left unfenced.
+	Former []*FormerPrimary `protobuf:"bytes,2,rep,name=former,proto3" json:"former,omitempty"`
+	// The IDs of the endpoints that it made a primary, until their ports report that they accept sessions.
+	Successors    []string `protobuf:"bytes,3,rep,name=successors,proto3" json:"successors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1012,7 +1021,14 @@ func (*Handover) Descriptor() ([]byte, []int) {
 	return file_state_v1_service_proto_rawDescGZIP(), []int{9}
 }
 
-func (x *Handover) GetFormer() []*PrimaryEndpoint {
+func (x *Handover) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *Handover) GetFormer() []*FormerPrimary {
 	if x != nil {
 		return x.Former
 	}
@@ -1026,11 +1042,72 @@ func (x *Handover) GetSuccessors() []string {
 	return nil
 }
 
-func (x *Handover) GetConfirmed() []string {
+type FormerPrimary struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Endpoint      *PrimaryEndpoint       `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
+	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`     // of the switch that replaced it
+	Fenced        bool                   `protobuf:"varint,3,opt,name=fenced,proto3" json:"fenced,omitempty"`   // its port has confirmed that it refuses sessions
+	Awaited       bool                   `protobuf:"varint,4,opt,name=awaited,proto3" json:"awaited,omitempty"` // the successors wait for that
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FormerPrimary) Reset() {
+	*x = FormerPrimary{}
+	mi := &file_state_v1_service_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FormerPrimary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FormerPrimary) ProtoMessage() {}
+
+func (x *FormerPrimary) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[10]
 	if x != nil {
-		return x.Confirmed
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FormerPrimary.ProtoReflect.Descriptor instead.
+func (*FormerPrimary) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *FormerPrimary) GetEndpoint() *PrimaryEndpoint {
+	if x != nil {
+		return x.Endpoint
 	}
 	return nil
+}
+
+func (x *FormerPrimary) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *FormerPrimary) GetFenced() bool {
+	if x != nil {
+		return x.Fenced
+	}
+	return false
+}
+
+func (x *FormerPrimary) GetAwaited() bool {
+	if x != nil {
+		return x.Awaited
+	}
+	return false
 }
 
 type PlaintextRule struct {
@@ -1043,7 +1120,7 @@ type PlaintextRule struct {
 
 func (x *PlaintextRule) Reset() {
 	*x = PlaintextRule{}
-	mi := &file_state_v1_service_proto_msgTypes[10]
+	mi := &file_state_v1_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1055,7 +1132,7 @@ func (x *PlaintextRule) String() string {
 func (*PlaintextRule) ProtoMessage() {}
 
 func (x *PlaintextRule) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[10]
+	mi := &file_state_v1_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1068,7 +1145,7 @@ func (x *PlaintextRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaintextRule.ProtoReflect.Descriptor instead.
 func (*PlaintextRule) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{10}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PlaintextRule) GetState() v1.CallerList_Plaintext {
@@ -1106,7 +1183,7 @@ type TcpRule struct {
 
 func (x *TcpRule) Reset() {
 	*x = TcpRule{}
-	mi := &file_state_v1_service_proto_msgTypes[11]
+	mi := &file_state_v1_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1118,7 +1195,7 @@ func (x *TcpRule) String() string {
 func (*TcpRule) ProtoMessage() {}
 
 func (x *TcpRule) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[11]
+	mi := &file_state_v1_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1131,7 +1208,7 @@ func (x *TcpRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TcpRule.ProtoReflect.Descriptor instead.
 func (*TcpRule) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{11}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TcpRule) GetPrimaries() map[string]*PrimaryEndpoint {
@@ -1214,7 +1291,7 @@ type PrimaryEndpoint struct {
 
 func (x *PrimaryEndpoint) Reset() {
 	*x = PrimaryEndpoint{}
-	mi := &file_state_v1_service_proto_msgTypes[12]
+	mi := &file_state_v1_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1226,7 +1303,7 @@ func (x *PrimaryEndpoint) String() string {
 func (*PrimaryEndpoint) ProtoMessage() {}
 
 func (x *PrimaryEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[12]
+	mi := &file_state_v1_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1239,7 +1316,7 @@ func (x *PrimaryEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrimaryEndpoint.ProtoReflect.Descriptor instead.
 func (*PrimaryEndpoint) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{12}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PrimaryEndpoint) GetId() string {
@@ -1267,7 +1344,7 @@ type PlaintextCallers struct {
 
 func (x *PlaintextCallers) Reset() {
 	*x = PlaintextCallers{}
-	mi := &file_state_v1_service_proto_msgTypes[13]
+	mi := &file_state_v1_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1279,7 +1356,7 @@ func (x *PlaintextCallers) String() string {
 func (*PlaintextCallers) ProtoMessage() {}
 
 func (x *PlaintextCallers) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[13]
+	mi := &file_state_v1_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1292,7 +1369,7 @@ func (x *PlaintextCallers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaintextCallers.ProtoReflect.Descriptor instead.
 func (*PlaintextCallers) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{13}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PlaintextCallers) GetSeenMs() map[string]int64 {
@@ -1321,7 +1398,7 @@ type LastResortState struct {
 
 func (x *LastResortState) Reset() {
 	*x = LastResortState{}
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1333,7 +1410,7 @@ func (x *LastResortState) String() string {
 func (*LastResortState) ProtoMessage() {}
 
 func (x *LastResortState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1346,7 +1423,7 @@ func (x *LastResortState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastResortState.ProtoReflect.Descriptor instead.
 func (*LastResortState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LastResortState) GetSilent() []*SilentEndpoint {
@@ -1385,7 +1462,7 @@ type SilentEndpoint struct {
 
 func (x *SilentEndpoint) Reset() {
 	*x = SilentEndpoint{}
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1397,7 +1474,7 @@ func (x *SilentEndpoint) String() string {
 func (*SilentEndpoint) ProtoMessage() {}
 
 func (x *SilentEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1410,7 +1487,7 @@ func (x *SilentEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SilentEndpoint.ProtoReflect.Descriptor instead.
 func (*SilentEndpoint) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SilentEndpoint) GetEndpoint() *v1.Endpoint {
@@ -1467,7 +1544,7 @@ type AddressOwner struct {
 
 func (x *AddressOwner) Reset() {
 	*x = AddressOwner{}
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1479,7 +1556,7 @@ func (x *AddressOwner) String() string {
 func (*AddressOwner) ProtoMessage() {}
 
 func (x *AddressOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1492,7 +1569,7 @@ func (x *AddressOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressOwner.ProtoReflect.Descriptor instead.
 func (*AddressOwner) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *AddressOwner) GetService() string {
@@ -1522,7 +1599,7 @@ type SyncSource struct {
 
 func (x *SyncSource) Reset() {
 	*x = SyncSource{}
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1534,7 +1611,7 @@ func (x *SyncSource) String() string {
 func (*SyncSource) ProtoMessage() {}
 
 func (x *SyncSource) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1547,7 +1624,7 @@ func (x *SyncSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncSource.ProtoReflect.Descriptor instead.
 func (*SyncSource) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SyncSource) GetSyncId() uint64 {
@@ -1590,7 +1667,7 @@ type Crashes struct {
 
 func (x *Crashes) Reset() {
 	*x = Crashes{}
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1602,7 +1679,7 @@ func (x *Crashes) String() string {
 func (*Crashes) ProtoMessage() {}
 
 func (x *Crashes) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1615,7 +1692,7 @@ func (x *Crashes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crashes.ProtoReflect.Descriptor instead.
 func (*Crashes) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Crashes) GetCrashes() []*Crash {
@@ -1652,7 +1729,7 @@ type Crash struct {
 
 func (x *Crash) Reset() {
 	*x = Crash{}
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1664,7 +1741,7 @@ func (x *Crash) String() string {
 func (*Crash) ProtoMessage() {}
 
 func (x *Crash) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1677,7 +1754,7 @@ func (x *Crash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crash.ProtoReflect.Descriptor instead.
 func (*Crash) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Crash) GetEndpointId() string {
@@ -1736,7 +1813,7 @@ type VariantHistory struct {
 
 func (x *VariantHistory) Reset() {
 	*x = VariantHistory{}
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1748,7 +1825,7 @@ func (x *VariantHistory) String() string {
 func (*VariantHistory) ProtoMessage() {}
 
 func (x *VariantHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1761,7 +1838,7 @@ func (x *VariantHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantHistory.ProtoReflect.Descriptor instead.
 func (*VariantHistory) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *VariantHistory) GetVariants() []*VariantRecord {
@@ -1853,7 +1930,7 @@ type RecordedPromotion struct {
 
 func (x *RecordedPromotion) Reset() {
 	*x = RecordedPromotion{}
-	mi := &file_state_v1_service_proto_msgTypes[21]
+	mi := &file_state_v1_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1865,7 +1942,7 @@ func (x *RecordedPromotion) String() string {
 func (*RecordedPromotion) ProtoMessage() {}
 
 func (x *RecordedPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[21]
+	mi := &file_state_v1_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1878,7 +1955,7 @@ func (x *RecordedPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedPromotion.ProtoReflect.Descriptor instead.
 func (*RecordedPromotion) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{21}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RecordedPromotion) GetRolloutId() string {
@@ -1919,7 +1996,7 @@ type PromotionWatch struct {
 
 func (x *PromotionWatch) Reset() {
 	*x = PromotionWatch{}
-	mi := &file_state_v1_service_proto_msgTypes[22]
+	mi := &file_state_v1_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1931,7 +2008,7 @@ func (x *PromotionWatch) String() string {
 func (*PromotionWatch) ProtoMessage() {}
 
 func (x *PromotionWatch) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[22]
+	mi := &file_state_v1_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1944,7 +2021,7 @@ func (x *PromotionWatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotionWatch.ProtoReflect.Descriptor instead.
 func (*PromotionWatch) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{22}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PromotionWatch) GetRolloutId() string {
@@ -2017,7 +2094,7 @@ type WatchedCheck struct {
 
 func (x *WatchedCheck) Reset() {
 	*x = WatchedCheck{}
-	mi := &file_state_v1_service_proto_msgTypes[23]
+	mi := &file_state_v1_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2029,7 +2106,7 @@ func (x *WatchedCheck) String() string {
 func (*WatchedCheck) ProtoMessage() {}
 
 func (x *WatchedCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[23]
+	mi := &file_state_v1_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2042,7 +2119,7 @@ func (x *WatchedCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchedCheck.ProtoReflect.Descriptor instead.
 func (*WatchedCheck) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{23}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *WatchedCheck) GetQuery() uint32 {
@@ -2156,7 +2233,7 @@ type Bake struct {
 
 func (x *Bake) Reset() {
 	*x = Bake{}
-	mi := &file_state_v1_service_proto_msgTypes[24]
+	mi := &file_state_v1_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2168,7 +2245,7 @@ func (x *Bake) String() string {
 func (*Bake) ProtoMessage() {}
 
 func (x *Bake) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[24]
+	mi := &file_state_v1_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2181,7 +2258,7 @@ func (x *Bake) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bake.ProtoReflect.Descriptor instead.
 func (*Bake) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{24}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Bake) GetSettings() *v1.BakeSettings {
@@ -2294,7 +2371,7 @@ type VariantRecord struct {
 
 func (x *VariantRecord) Reset() {
 	*x = VariantRecord{}
-	mi := &file_state_v1_service_proto_msgTypes[25]
+	mi := &file_state_v1_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2306,7 +2383,7 @@ func (x *VariantRecord) String() string {
 func (*VariantRecord) ProtoMessage() {}
 
 func (x *VariantRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[25]
+	mi := &file_state_v1_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2319,7 +2396,7 @@ func (x *VariantRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantRecord.ProtoReflect.Descriptor instead.
 func (*VariantRecord) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{25}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *VariantRecord) GetVariant() string {
@@ -2516,7 +2593,7 @@ type FailureRates struct {
 
 func (x *FailureRates) Reset() {
 	*x = FailureRates{}
-	mi := &file_state_v1_service_proto_msgTypes[26]
+	mi := &file_state_v1_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2528,7 +2605,7 @@ func (x *FailureRates) String() string {
 func (*FailureRates) ProtoMessage() {}
 
 func (x *FailureRates) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[26]
+	mi := &file_state_v1_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2541,7 +2618,7 @@ func (x *FailureRates) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureRates.ProtoReflect.Descriptor instead.
 func (*FailureRates) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{26}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *FailureRates) GetOldFailed() uint64 {
@@ -2621,7 +2698,7 @@ type FlagState struct {
 
 func (x *FlagState) Reset() {
 	*x = FlagState{}
-	mi := &file_state_v1_service_proto_msgTypes[27]
+	mi := &file_state_v1_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2633,7 +2710,7 @@ func (x *FlagState) String() string {
 func (*FlagState) ProtoMessage() {}
 
 func (x *FlagState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[27]
+	mi := &file_state_v1_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2646,7 +2723,7 @@ func (x *FlagState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagState.ProtoReflect.Descriptor instead.
 func (*FlagState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{27}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *FlagState) GetRule() *v1.FlagRule {
@@ -2701,7 +2778,7 @@ type FlagChangeRecord struct {
 
 func (x *FlagChangeRecord) Reset() {
 	*x = FlagChangeRecord{}
-	mi := &file_state_v1_service_proto_msgTypes[28]
+	mi := &file_state_v1_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2713,7 +2790,7 @@ func (x *FlagChangeRecord) String() string {
 func (*FlagChangeRecord) ProtoMessage() {}
 
 func (x *FlagChangeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[28]
+	mi := &file_state_v1_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2726,7 +2803,7 @@ func (x *FlagChangeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagChangeRecord.ProtoReflect.Descriptor instead.
 func (*FlagChangeRecord) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{28}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FlagChangeRecord) GetNumber() uint64 {
@@ -2793,7 +2870,7 @@ type FlagDefinition struct {
 
 func (x *FlagDefinition) Reset() {
 	*x = FlagDefinition{}
-	mi := &file_state_v1_service_proto_msgTypes[29]
+	mi := &file_state_v1_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2805,7 +2882,7 @@ func (x *FlagDefinition) String() string {
 func (*FlagDefinition) ProtoMessage() {}
 
 func (x *FlagDefinition) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[29]
+	mi := &file_state_v1_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2818,7 +2895,7 @@ func (x *FlagDefinition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagDefinition.ProtoReflect.Descriptor instead.
 func (*FlagDefinition) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{29}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FlagDefinition) GetScalars() *v1.FlagRule {
@@ -2862,7 +2939,7 @@ type Weights struct {
 
 func (x *Weights) Reset() {
 	*x = Weights{}
-	mi := &file_state_v1_service_proto_msgTypes[30]
+	mi := &file_state_v1_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2874,7 +2951,7 @@ func (x *Weights) String() string {
 func (*Weights) ProtoMessage() {}
 
 func (x *Weights) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[30]
+	mi := &file_state_v1_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2887,7 +2964,7 @@ func (x *Weights) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Weights.ProtoReflect.Descriptor instead.
 func (*Weights) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{30}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Weights) GetWeights() []*v1.VariantWeight {
@@ -2928,7 +3005,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_state_v1_service_proto_msgTypes[31]
+	mi := &file_state_v1_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2940,7 +3017,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[31]
+	mi := &file_state_v1_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2953,7 +3030,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{31}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Quarantine) GetVariants() []*QuarantinedVariant {
@@ -2975,7 +3052,7 @@ type QuarantinedVariant struct {
 
 func (x *QuarantinedVariant) Reset() {
 	*x = QuarantinedVariant{}
-	mi := &file_state_v1_service_proto_msgTypes[32]
+	mi := &file_state_v1_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2987,7 +3064,7 @@ func (x *QuarantinedVariant) String() string {
 func (*QuarantinedVariant) ProtoMessage() {}
 
 func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[32]
+	mi := &file_state_v1_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3000,7 +3077,7 @@ func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuarantinedVariant.ProtoReflect.Descriptor instead.
 func (*QuarantinedVariant) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{32}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *QuarantinedVariant) GetVariant() string {
@@ -3046,7 +3123,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_state_v1_service_proto_msgTypes[33]
+	mi := &file_state_v1_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3058,7 +3135,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[33]
+	mi := &file_state_v1_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3071,7 +3148,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{33}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Policy) GetPolicy() *v1.ServicePolicy {
@@ -3121,7 +3198,7 @@ type PlanState struct {
 
 func (x *PlanState) Reset() {
 	*x = PlanState{}
-	mi := &file_state_v1_service_proto_msgTypes[34]
+	mi := &file_state_v1_service_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3133,7 +3210,7 @@ func (x *PlanState) String() string {
 func (*PlanState) ProtoMessage() {}
 
 func (x *PlanState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[34]
+	mi := &file_state_v1_service_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3146,7 +3223,7 @@ func (x *PlanState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanState.ProtoReflect.Descriptor instead.
 func (*PlanState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{34}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *PlanState) GetPlan() *v1.Plan {
@@ -3185,7 +3262,7 @@ type Planning struct {
 
 func (x *Planning) Reset() {
 	*x = Planning{}
-	mi := &file_state_v1_service_proto_msgTypes[35]
+	mi := &file_state_v1_service_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3197,7 +3274,7 @@ func (x *Planning) String() string {
 func (*Planning) ProtoMessage() {}
 
 func (x *Planning) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[35]
+	mi := &file_state_v1_service_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3210,7 +3287,7 @@ func (x *Planning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Planning.ProtoReflect.Descriptor instead.
 func (*Planning) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{35}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Planning) GetHost() string {
@@ -3261,7 +3338,7 @@ type CallerLog struct {
 
 func (x *CallerLog) Reset() {
 	*x = CallerLog{}
-	mi := &file_state_v1_service_proto_msgTypes[36]
+	mi := &file_state_v1_service_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3273,7 +3350,7 @@ func (x *CallerLog) String() string {
 func (*CallerLog) ProtoMessage() {}
 
 func (x *CallerLog) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[36]
+	mi := &file_state_v1_service_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3286,7 +3363,7 @@ func (x *CallerLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerLog.ProtoReflect.Descriptor instead.
 func (*CallerLog) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{36}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CallerLog) GetCallers() []*v1.CallerStatus {
@@ -3328,7 +3405,7 @@ type Watchers struct {
 
 func (x *Watchers) Reset() {
 	*x = Watchers{}
-	mi := &file_state_v1_service_proto_msgTypes[37]
+	mi := &file_state_v1_service_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3340,7 +3417,7 @@ func (x *Watchers) String() string {
 func (*Watchers) ProtoMessage() {}
 
 func (x *Watchers) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[37]
+	mi := &file_state_v1_service_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3353,7 +3430,7 @@ func (x *Watchers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watchers.ProtoReflect.Descriptor instead.
 func (*Watchers) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{37}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Watchers) GetGroups() []*WatcherGroup {
@@ -3382,7 +3459,7 @@ type WatcherGroup struct {
 
 func (x *WatcherGroup) Reset() {
 	*x = WatcherGroup{}
-	mi := &file_state_v1_service_proto_msgTypes[38]
+	mi := &file_state_v1_service_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3394,7 +3471,7 @@ func (x *WatcherGroup) String() string {
 func (*WatcherGroup) ProtoMessage() {}
 
 func (x *WatcherGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[38]
+	mi := &file_state_v1_service_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3407,7 +3484,7 @@ func (x *WatcherGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherGroup.ProtoReflect.Descriptor instead.
 func (*WatcherGroup) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{38}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *WatcherGroup) GetHost() string {
@@ -3538,7 +3615,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x12\n" +
 	"\x04live\x18\x03 \x01(\rR\x04live\x12$\n" +
 	"\x0eempty_since_ms\x18\x04 \x01(\x03R\femptySinceMs\x12#\n" +
-	"\rbeside_others\x18\x05 \x01(\bR\fbesideOthers\"\xd4\x05\n" +
+	"\rbeside_others\x18\x05 \x01(\bR\fbesideOthers\"\xff\x05\n" +
 	"\rEndpointState\x12-\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12;\n" +
 	"\x06labels\x18\x02 \x03(\v2#.state.v1.EndpointState.LabelsEntryR\x06labels\x12\x1a\n" +
@@ -3565,7 +3642,8 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\n" +
 	"lacks_mtls\x18\x12 \x01(\bR\tlacksMtls\x12\x1b\n" +
 	"\thas_tests\x18\x13 \x01(\bR\bhasTests\x12\x18\n" +
-	"\areplica\x18\x14 \x01(\bR\areplica\x1a9\n" +
+	"\areplica\x18\x14 \x01(\bR\areplica\x12)\n" +
+	"\x10enforces_primary\x18\x15 \x01(\bR\x0fenforcesPrimary\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x10\n" +
@@ -3574,13 +3652,18 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x125\n" +
 	"\tplaintext\x18\x02 \x01(\v2\x17.state.v1.PlaintextRuleR\tplaintext\x12#\n" +
 	"\x03tcp\x18\x03 \x01(\v2\x11.state.v1.TcpRuleR\x03tcp\x12.\n" +
-	"\bhandover\x18\x04 \x01(\v2\x12.state.v1.HandoverR\bhandover\"{\n" +
-	"\bHandover\x121\n" +
-	"\x06former\x18\x01 \x03(\v2\x19.state.v1.PrimaryEndpointR\x06former\x12\x1e\n" +
+	"\bhandover\x18\x04 \x01(\v2\x12.state.v1.HandoverR\bhandover\"q\n" +
+	"\bHandover\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12/\n" +
+	"\x06former\x18\x02 \x03(\v2\x17.state.v1.FormerPrimaryR\x06former\x12\x1e\n" +
 	"\n" +
-	"successors\x18\x02 \x03(\tR\n" +
-	"successors\x12\x1c\n" +
-	"\tconfirmed\x18\x03 \x03(\tR\tconfirmed\"_\n" +
+	"successors\x18\x03 \x03(\tR\n" +
+	"successors\"\x8e\x01\n" +
+	"\rFormerPrimary\x125\n" +
+	"\bendpoint\x18\x01 \x01(\v2\x19.state.v1.PrimaryEndpointR\bendpoint\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
+	"\x06fenced\x18\x03 \x01(\bR\x06fenced\x12\x18\n" +
+	"\aawaited\x18\x04 \x01(\bR\aawaited\"_\n" +
 	"\rPlaintextRule\x123\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1d.dona.v1.CallerList.PlaintextR\x05state\x12\x19\n" +
 	"\bby_admin\x18\x02 \x01(\bR\abyAdmin\"\xa5\x04\n" +
@@ -3862,7 +3945,7 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_state_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
+var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
 var file_state_v1_service_proto_goTypes = []any{
 	(TcpRule_Outside)(0),           // 0: state.v1.TcpRule.Outside
 	(VariantRecord_Stage)(0),       // 1: state.v1.VariantRecord.Stage
@@ -3876,127 +3959,129 @@ var file_state_v1_service_proto_goTypes = []any{
 	(*EndpointState)(nil),          // 9: state.v1.EndpointState
 	(*Connections)(nil),            // 10: state.v1.Connections
 	(*Handover)(nil),               // 11: state.v1.Handover
-	(*PlaintextRule)(nil),          // 12: state.v1.PlaintextRule
-	(*TcpRule)(nil),                // 13: state.v1.TcpRule
-	(*PrimaryEndpoint)(nil),        // 14: state.v1.PrimaryEndpoint
-	(*PlaintextCallers)(nil),       // 15: state.v1.PlaintextCallers
-	(*LastResortState)(nil),        // 16: state.v1.LastResortState
-	(*SilentEndpoint)(nil),         // 17: state.v1.SilentEndpoint
-	(*AddressOwner)(nil),           // 18: state.v1.AddressOwner
-	(*SyncSource)(nil),             // 19: state.v1.SyncSource
-	(*Crashes)(nil),                // 20: state.v1.Crashes
-	(*Crash)(nil),                  // 21: state.v1.Crash
-	(*VariantHistory)(nil),         // 22: state.v1.VariantHistory
-	(*RecordedPromotion)(nil),      // 23: state.v1.RecordedPromotion
-	(*PromotionWatch)(nil),         // 24: state.v1.PromotionWatch
-	(*WatchedCheck)(nil),           // 25: state.v1.WatchedCheck
-	(*Bake)(nil),                   // 26: state.v1.Bake
-	(*VariantRecord)(nil),          // 27: state.v1.VariantRecord
-	(*FailureRates)(nil),           // 28: state.v1.FailureRates
-	(*FlagState)(nil),              // 29: state.v1.FlagState
-	(*FlagChangeRecord)(nil),       // 30: state.v1.FlagChangeRecord
-	(*FlagDefinition)(nil),         // 31: state.v1.FlagDefinition
-	(*Weights)(nil),                // 32: state.v1.Weights
-	(*Quarantine)(nil),             // 33: state.v1.Quarantine
-	(*QuarantinedVariant)(nil),     // 34: state.v1.QuarantinedVariant
-	(*Policy)(nil),                 // 35: state.v1.Policy
-	(*PlanState)(nil),              // 36: state.v1.PlanState
-	(*Planning)(nil),               // 37: state.v1.Planning
-	(*CallerLog)(nil),              // 38: state.v1.CallerLog
-	(*Watchers)(nil),               // 39: state.v1.Watchers
-	(*WatcherGroup)(nil),           // 40: state.v1.WatcherGroup
-	nil,                            // 41: state.v1.EndpointState.LabelsEntry
-	nil,                            // 42: state.v1.TcpRule.PrimariesEntry
-	nil,                            // 43: state.v1.PlaintextCallers.SeenMsEntry
-	nil,                            // 44: state.v1.LastResortState.ServedMsEntry
-	nil,                            // 45: state.v1.VariantHistory.SyncedEntry
-	nil,                            // 46: state.v1.VariantHistory.UpdatesEntry
-	nil,                            // 47: state.v1.CallerLog.UnroutableEntry
-	nil,                            // 48: state.v1.WatcherGroup.ListenersEntry
-	(v1.Reason)(0),                 // 49: dona.v1.Reason
-	(*v1.Endpoint)(nil),            // 50: dona.v1.Endpoint
-	(v1.CallerList_Plaintext)(0),   // 51: dona.v1.CallerList.Plaintext
-	(*Suspicions)(nil),             // 52: state.v1.Suspicions
-	(*BakeRollback)(nil),           // 53: state.v1.BakeRollback
-	(*v1.StartRolloutRequest)(nil), // 54: dona.v1.StartRolloutRequest
-	(*v1.AnalysisResult)(nil),      // 55: dona.v1.AnalysisResult
-	(*v1.BakeSettings)(nil),        // 56: dona.v1.BakeSettings
-	(v1.VariantStatus_Outcome)(0),  // 57: dona.v1.VariantStatus.Outcome
-	(*Leftovers)(nil),              // 58: state.v1.Leftovers
-	(*Histogram)(nil),              // 59: state.v1.Histogram
-	(v1.VariantStatus_Cause)(0),    // 60: dona.v1.VariantStatus.Cause
-	(*v1.FlagRule)(nil),            // 61: dona.v1.FlagRule
-	(*v1.FlagInfo)(nil),            // 62: dona.v1.FlagInfo
-	(*v1.VariantWeight)(nil),       // 63: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),       // 64: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),                // 65: dona.v1.Plan
-	(*v1.CallerStatus)(nil),        // 66: dona.v1.CallerStatus
-	(*v1.EndpointError)(nil),       // 67: dona.v1.EndpointError
-	(*v1.Outage)(nil),              // 68: dona.v1.Outage
-	(*v1.SyncVariantsRequest)(nil), // 69: dona.v1.SyncVariantsRequest
+	(*FormerPrimary)(nil),          // 12: state.v1.FormerPrimary
+	(*PlaintextRule)(nil),          // 13: state.v1.PlaintextRule
+	(*TcpRule)(nil),                // 14: state.v1.TcpRule
+	(*PrimaryEndpoint)(nil),        // 15: state.v1.PrimaryEndpoint
+	(*PlaintextCallers)(nil),       // 16: state.v1.PlaintextCallers
+	(*LastResortState)(nil),        // 17: state.v1.LastResortState
+	(*SilentEndpoint)(nil),         // 18: state.v1.SilentEndpoint
+	(*AddressOwner)(nil),           // 19: state.v1.AddressOwner
+	(*SyncSource)(nil),             // 20: state.v1.SyncSource
+	(*Crashes)(nil),                // 21: state.v1.Crashes
+	(*Crash)(nil),                  // 22: state.v1.Crash
+	(*VariantHistory)(nil),         // 23: state.v1.VariantHistory
+	(*RecordedPromotion)(nil),      // 24: state.v1.RecordedPromotion
+	(*PromotionWatch)(nil),         // 25: state.v1.PromotionWatch
+	(*WatchedCheck)(nil),           // 26: state.v1.WatchedCheck
+	(*Bake)(nil),                   // 27: state.v1.Bake
+	(*VariantRecord)(nil),          // 28: state.v1.VariantRecord
+	(*FailureRates)(nil),           // 29: state.v1.FailureRates
+	(*FlagState)(nil),              // 30: state.v1.FlagState
+	(*FlagChangeRecord)(nil),       // 31: state.v1.FlagChangeRecord
+	(*FlagDefinition)(nil),         // 32: state.v1.FlagDefinition
+	(*Weights)(nil),                // 33: state.v1.Weights
+	(*Quarantine)(nil),             // 34: state.v1.Quarantine
+	(*QuarantinedVariant)(nil),     // 35: state.v1.QuarantinedVariant
+	(*Policy)(nil),                 // 36: state.v1.Policy
+	(*PlanState)(nil),              // 37: state.v1.PlanState
+	(*Planning)(nil),               // 38: state.v1.Planning
+	(*CallerLog)(nil),              // 39: state.v1.CallerLog
+	(*Watchers)(nil),               // 40: state.v1.Watchers
+	(*WatcherGroup)(nil),           // 41: state.v1.WatcherGroup
+	nil,                            // 42: state.v1.EndpointState.LabelsEntry
+	nil,                            // 43: state.v1.TcpRule.PrimariesEntry
+	nil,                            // 44: state.v1.PlaintextCallers.SeenMsEntry
+	nil,                            // 45: state.v1.LastResortState.ServedMsEntry
+	nil,                            // 46: state.v1.VariantHistory.SyncedEntry
+	nil,                            // 47: state.v1.VariantHistory.UpdatesEntry
+	nil,                            // 48: state.v1.CallerLog.UnroutableEntry
+	nil,                            // 49: state.v1.WatcherGroup.ListenersEntry
+	(v1.Reason)(0),                 // 50: dona.v1.Reason
+	(*v1.Endpoint)(nil),            // 51: dona.v1.Endpoint
+	(v1.CallerList_Plaintext)(0),   // 52: dona.v1.CallerList.Plaintext
+	(*Suspicions)(nil),             // 53: state.v1.Suspicions
+	(*BakeRollback)(nil),           // 54: state.v1.BakeRollback
+	(*v1.StartRolloutRequest)(nil), // 55: dona.v1.StartRolloutRequest
+	(*v1.AnalysisResult)(nil),      // 56: dona.v1.AnalysisResult
+	(*v1.BakeSettings)(nil),        // 57: dona.v1.BakeSettings
+	(v1.VariantStatus_Outcome)(0),  // 58: dona.v1.VariantStatus.Outcome
+	(*Leftovers)(nil),              // 59: state.v1.Leftovers
+	(*Histogram)(nil),              // 60: state.v1.Histogram
+	(v1.VariantStatus_Cause)(0),    // 61: dona.v1.VariantStatus.Cause
+	(*v1.FlagRule)(nil),            // 62: dona.v1.FlagRule
+	(*v1.FlagInfo)(nil),            // 63: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),       // 64: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),       // 65: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),                // 66: dona.v1.Plan
+	(*v1.CallerStatus)(nil),        // 67: dona.v1.CallerStatus
+	(*v1.EndpointError)(nil),       // 68: dona.v1.EndpointError
+	(*v1.Outage)(nil),              // 69: dona.v1.Outage
+	(*v1.SyncVariantsRequest)(nil), // 70: dona.v1.SyncVariantsRequest
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	8,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
 	7,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
 	6,  // 2: state.v1.ExposureWindow.units:type_name -> state.v1.CallerUnits
-	49, // 3: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	50, // 4: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
-	41, // 5: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
-	12, // 6: state.v1.Connections.plaintext:type_name -> state.v1.PlaintextRule
-	13, // 7: state.v1.Connections.tcp:type_name -> state.v1.TcpRule
+	50, // 3: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	51, // 4: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	42, // 5: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
+	13, // 6: state.v1.Connections.plaintext:type_name -> state.v1.PlaintextRule
+	14, // 7: state.v1.Connections.tcp:type_name -> state.v1.TcpRule
 	11, // 8: state.v1.Connections.handover:type_name -> state.v1.Handover
-	14, // 9: state.v1.Handover.former:type_name -> state.v1.PrimaryEndpoint
-	51, // 10: state.v1.PlaintextRule.state:type_name -> dona.v1.CallerList.Plaintext
-	42, // 11: state.v1.TcpRule.primaries:type_name -> state.v1.TcpRule.PrimariesEntry
-	0,  // 12: state.v1.TcpRule.outside:type_name -> state.v1.TcpRule.Outside
-	43, // 13: state.v1.PlaintextCallers.seen_ms:type_name -> state.v1.PlaintextCallers.SeenMsEntry
-	17, // 14: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
-	44, // 15: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
-	50, // 16: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	21, // 17: state.v1.Crashes.crashes:type_name -> state.v1.Crash
-	21, // 18: state.v1.Crashes.starting:type_name -> state.v1.Crash
-	27, // 19: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
-	45, // 20: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
-	46, // 21: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
-	26, // 22: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
-	52, // 23: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
-	53, // 24: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
-	24, // 25: state.v1.VariantHistory.promotion_watch:type_name -> state.v1.PromotionWatch
-	23, // 26: state.v1.VariantHistory.recorded_promotion:type_name -> state.v1.RecordedPromotion
-	54, // 27: state.v1.PromotionWatch.spec:type_name -> dona.v1.StartRolloutRequest
-	25, // 28: state.v1.PromotionWatch.checks:type_name -> state.v1.WatchedCheck
-	55, // 29: state.v1.PromotionWatch.rejected:type_name -> dona.v1.AnalysisResult
-	55, // 30: state.v1.WatchedCheck.result:type_name -> dona.v1.AnalysisResult
-	56, // 31: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
-	1,  // 32: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
-	57, // 33: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	58, // 34: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
-	59, // 35: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
-	60, // 36: state.v1.VariantRecord.cause:type_name -> dona.v1.VariantStatus.Cause
-	28, // 37: state.v1.VariantRecord.rates:type_name -> state.v1.FailureRates
-	61, // 38: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	62, // 39: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
-	31, // 40: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
-	31, // 41: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
-	61, // 42: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
-	62, // 43: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
-	63, // 44: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	34, // 45: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	64, // 46: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	65, // 47: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	66, // 48: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
-	67, // 49: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
-	68, // 50: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
-	47, // 51: state.v1.CallerLog.unroutable:type_name -> state.v1.CallerLog.UnroutableEntry
-	40, // 52: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
-	48, // 53: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
-	14, // 54: state.v1.TcpRule.PrimariesEntry.value:type_name -> state.v1.PrimaryEndpoint
-	69, // 55: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
-	56, // [56:56] is the sub-list for method output_type
-	56, // [56:56] is the sub-list for method input_type
-	56, // [56:56] is the sub-list for extension type_name
-	56, // [56:56] is the sub-list for extension extendee
-	0,  // [0:56] is the sub-list for field type_name
+	12, // 9: state.v1.Handover.former:type_name -> state.v1.FormerPrimary
+	15, // 10: state.v1.FormerPrimary.endpoint:type_name -> state.v1.PrimaryEndpoint
+	52, // 11: state.v1.PlaintextRule.state:type_name -> dona.v1.CallerList.Plaintext
+	43, // 12: state.v1.TcpRule.primaries:type_name -> state.v1.TcpRule.PrimariesEntry
+	0,  // 13: state.v1.TcpRule.outside:type_name -> state.v1.TcpRule.Outside
+	44, // 14: state.v1.PlaintextCallers.seen_ms:type_name -> state.v1.PlaintextCallers.SeenMsEntry
+	18, // 15: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
+	45, // 16: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
+	51, // 17: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	22, // 18: state.v1.Crashes.crashes:type_name -> state.v1.Crash
+	22, // 19: state.v1.Crashes.starting:type_name -> state.v1.Crash
+	28, // 20: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
+	46, // 21: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
+	47, // 22: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
+	27, // 23: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
+	53, // 24: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
+	54, // 25: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
+	25, // 26: state.v1.VariantHistory.promotion_watch:type_name -> state.v1.PromotionWatch
+	24, // 27: state.v1.VariantHistory.recorded_promotion:type_name -> state.v1.RecordedPromotion
+	55, // 28: state.v1.PromotionWatch.spec:type_name -> dona.v1.StartRolloutRequest
+	26, // 29: state.v1.PromotionWatch.checks:type_name -> state.v1.WatchedCheck
+	56, // 30: state.v1.PromotionWatch.rejected:type_name -> dona.v1.AnalysisResult
+	56, // 31: state.v1.WatchedCheck.result:type_name -> dona.v1.AnalysisResult
+	57, // 32: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
+	1,  // 33: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
+	58, // 34: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
+	59, // 35: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
+	60, // 36: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
+	61, // 37: state.v1.VariantRecord.cause:type_name -> dona.v1.VariantStatus.Cause
+	29, // 38: state.v1.VariantRecord.rates:type_name -> state.v1.FailureRates
+	62, // 39: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	63, // 40: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	32, // 41: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
+	32, // 42: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
+	62, // 43: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
+	63, // 44: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
+	64, // 45: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	35, // 46: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	65, // 47: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	66, // 48: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	67, // 49: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
+	68, // 50: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
+	69, // 51: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
+	48, // 52: state.v1.CallerLog.unroutable:type_name -> state.v1.CallerLog.UnroutableEntry
+	41, // 53: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
+	49, // 54: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
+	15, // 55: state.v1.TcpRule.PrimariesEntry.value:type_name -> state.v1.PrimaryEndpoint
+	70, // 56: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
+	57, // [57:57] is the sub-list for method output_type
+	57, // [57:57] is the sub-list for method input_type
+	57, // [57:57] is the sub-list for extension type_name
+	57, // [57:57] is the sub-list for extension extendee
+	0,  // [0:57] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -4008,14 +4093,14 @@ func file_state_v1_service_proto_init() {
 	file_state_v1_outcomes_proto_init()
 	file_state_v1_rollout_proto_init()
 	file_state_v1_service_proto_msgTypes[7].OneofWrappers = []any{}
-	file_state_v1_service_proto_msgTypes[29].OneofWrappers = []any{}
+	file_state_v1_service_proto_msgTypes[30].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   47,
+			NumMessages:   48,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
