@@ -359,7 +359,7 @@ func (x ConfigSnapshot_Form) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ConfigSnapshot_Form.Descriptor instead.
 func (ConfigSnapshot_Form) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{8, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{9, 0}
 }
 
 type ConfigSnapshot_Section int32
@@ -414,7 +414,7 @@ func (x ConfigSnapshot_Section) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ConfigSnapshot_Section.Descriptor instead.
 func (ConfigSnapshot_Section) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{8, 1}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{9, 1}
 }
 
 type LastResortEndpoint_Cause int32
@@ -466,7 +466,7 @@ func (x LastResortEndpoint_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LastResortEndpoint_Cause.Descriptor instead.
 func (LastResortEndpoint_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{13, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{14, 0}
 }
 
 // 0 to 14 are the operators of TargetingRule.
@@ -570,7 +570,7 @@ func (x Condition_Operator) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Condition_Operator.Descriptor instead.
 func (Condition_Operator) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{23, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{24, 0}
 }
 
 type TargetingRule_Operator int32
@@ -655,7 +655,7 @@ func (x TargetingRule_Operator) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TargetingRule_Operator.Descriptor instead.
 func (TargetingRule_Operator) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{26, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{27, 0}
 }
 
 type CallAccount_State int32
@@ -708,7 +708,7 @@ func (x CallAccount_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CallAccount_State.Descriptor instead.
 func (CallAccount_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{30, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{31, 0}
 }
 
 type AuditEvent_Decision int32
@@ -757,7 +757,7 @@ func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AuditEvent_Decision.Descriptor instead.
 func (AuditEvent_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{45, 0}
 }
 
 type AnalysisQuery_When int32
@@ -806,7 +806,7 @@ func (x AnalysisQuery_When) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AnalysisQuery_When.Descriptor instead.
 func (AnalysisQuery_When) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 0}
 }
 
 type ControlRolloutRequest_Action int32
@@ -883,7 +883,7 @@ func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlRolloutRequest_Action.Descriptor instead.
 func (ControlRolloutRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 0}
 }
 
 // Offer nothing for an unknown value.
@@ -942,7 +942,7 @@ func (x Alert_Remedy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Alert_Remedy.Descriptor instead.
 func (Alert_Remedy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 0}
 }
 
 type Alert_Kind int32
@@ -1036,7 +1036,7 @@ func (x Alert_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Alert_Kind.Descriptor instead.
 func (Alert_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 1}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 1}
 }
 
 // Treat an unknown value like CAUSE_OTHER. A deferred rollback or abort keeps its cause.
@@ -1110,7 +1110,7 @@ func (x RolloutStatus_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_Cause.Descriptor instead.
 func (RolloutStatus_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54, 0}
 }
 
 type RolloutStatus_State int32
@@ -1177,7 +1177,7 @@ func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_State.Descriptor instead.
 func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 1}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54, 1}
 }
 
 type ReleaseSummary_Level int32
@@ -1232,7 +1232,7 @@ func (x ReleaseSummary_Level) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReleaseSummary_Level.Descriptor instead.
 func (ReleaseSummary_Level) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55, 0}
 }
 
 // The comments name the ControlRolloutRequest that has the same effect as the command.
@@ -1300,7 +1300,7 @@ func (x ReleaseSummary_Action_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReleaseSummary_Action_Kind.Descriptor instead.
 func (ReleaseSummary_Action_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54, 1, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55, 1, 0}
 }
 
 type AfterPromotionStatus_State int32
@@ -1364,7 +1364,7 @@ func (x AfterPromotionStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AfterPromotionStatus_State.Descriptor instead.
 func (AfterPromotionStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57, 0}
 }
 
 // Treat an unknown value like CAUSE_OTHER.
@@ -1435,7 +1435,7 @@ func (x AnalysisResult_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AnalysisResult_Cause.Descriptor instead.
 func (AnalysisResult_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58, 0}
 }
 
 type StartDeploymentRequest_Strategy int32
@@ -1487,7 +1487,7 @@ func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StartDeploymentRequest_Strategy.Descriptor instead.
 func (StartDeploymentRequest_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{63, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{64, 0}
 }
 
 type Deployment_State int32
@@ -1545,7 +1545,7 @@ func (x Deployment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Deployment_State.Descriptor instead.
 func (Deployment_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{64, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{65, 0}
 }
 
 type Primary_State int32
@@ -1600,7 +1600,7 @@ func (x Primary_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Primary_State.Descriptor instead.
 func (Primary_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{74, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{75, 0}
 }
 
 type EndpointHealth_State int32
@@ -1652,7 +1652,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{80, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{81, 0}
 }
 
 type ShapeObservation_Result int32
@@ -1704,7 +1704,7 @@ func (x ShapeObservation_Result) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ShapeObservation_Result.Descriptor instead.
 func (ShapeObservation_Result) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{108, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{109, 0}
 }
 
 // Why a run has no results.
@@ -1766,7 +1766,7 @@ func (x TestRun_Problem) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TestRun_Problem.Descriptor instead.
 func (TestRun_Problem) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{110, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{111, 0}
 }
 
 type TestCase_Outcome int32
@@ -1818,7 +1818,7 @@ func (x TestCase_Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TestCase_Outcome.Descriptor instead.
 func (TestCase_Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{111, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{112, 0}
 }
 
 type Empty struct {
@@ -1921,7 +1921,9 @@ type EndpointHeartbeat struct {
 	AppliedPrimaries *PrimaryAssignment `protobuf:"bytes,32,opt,name=applied_primaries,json=appliedPrimaries,proto3" json:"applied_primaries,omitempty"`
 	// With tcp: an ID that the same server may have had before. If that is a primary, this endpoint
 	// becomes it. Only the first message counts.
-	FormerId      string `protobuf:"bytes,33,opt,name=former_id,json=formerId,proto3" json:"former_id,omitempty"`
+	FormerId string `protobuf:"bytes,33,opt,name=former_id,json=formerId,proto3" json:"former_id,omitempty"`
+	// The SVID that the endpoint's process presents to other services. Absent = unchanged.
+	Certificate   *OwnCertificate `protobuf:"bytes,34,opt,name=certificate,proto3" json:"certificate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2187,6 +2189,66 @@ func (x *EndpointHeartbeat) GetFormerId() string {
 	return ""
 }
 
+func (x *EndpointHeartbeat) GetCertificate() *OwnCertificate {
+	if x != nil {
+		return x.Certificate
+	}
+	return nil
+}
+
+// A certificate of the identity that has registered an endpoint.
+type OwnCertificate struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Serial        []byte                 `protobuf:"bytes,1,opt,name=serial,proto3" json:"serial,omitempty"` // big-endian, without leading zeros
+	ExpiresUnix   int64                  `protobuf:"varint,2,opt,name=expires_unix,json=expiresUnix,proto3" json:"expires_unix,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OwnCertificate) Reset() {
+	*x = OwnCertificate{}
+	mi := &file_dona_v1_control_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OwnCertificate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OwnCertificate) ProtoMessage() {}
+
+func (x *OwnCertificate) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OwnCertificate.ProtoReflect.Descriptor instead.
+func (*OwnCertificate) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *OwnCertificate) GetSerial() []byte {
+	if x != nil {
+		return x.Serial
+	}
+	return nil
+}
+
+func (x *OwnCertificate) GetExpiresUnix() int64 {
+	if x != nil {
+		return x.ExpiresUnix
+	}
+	return 0
+}
+
 // The uncaught errors that an application has printed since it was started.
 type ErrorCounts struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2198,7 +2260,7 @@ type ErrorCounts struct {
 
 func (x *ErrorCounts) Reset() {
 	*x = ErrorCounts{}
-	mi := &file_dona_v1_control_proto_msgTypes[2]
+	mi := &file_dona_v1_control_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2210,7 +2272,7 @@ func (x *ErrorCounts) String() string {
 func (*ErrorCounts) ProtoMessage() {}
 
 func (x *ErrorCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[2]
+	mi := &file_dona_v1_control_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2223,7 +2285,7 @@ func (x *ErrorCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrorCounts.ProtoReflect.Descriptor instead.
 func (*ErrorCounts) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{2}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ErrorCounts) GetProcessId() uint64 {
@@ -2253,7 +2315,7 @@ type UncaughtError struct {
 
 func (x *UncaughtError) Reset() {
 	*x = UncaughtError{}
-	mi := &file_dona_v1_control_proto_msgTypes[3]
+	mi := &file_dona_v1_control_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2265,7 +2327,7 @@ func (x *UncaughtError) String() string {
 func (*UncaughtError) ProtoMessage() {}
 
 func (x *UncaughtError) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[3]
+	mi := &file_dona_v1_control_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2278,7 +2340,7 @@ func (x *UncaughtError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UncaughtError.ProtoReflect.Descriptor instead.
 func (*UncaughtError) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{3}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *UncaughtError) GetId() string {
@@ -2319,7 +2381,7 @@ type GetDrainStatusRequest struct {
 
 func (x *GetDrainStatusRequest) Reset() {
 	*x = GetDrainStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[4]
+	mi := &file_dona_v1_control_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2331,7 +2393,7 @@ func (x *GetDrainStatusRequest) String() string {
 func (*GetDrainStatusRequest) ProtoMessage() {}
 
 func (x *GetDrainStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[4]
+	mi := &file_dona_v1_control_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2344,7 +2406,7 @@ func (x *GetDrainStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDrainStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetDrainStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{4}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *GetDrainStatusRequest) GetService() string {
@@ -2375,7 +2437,7 @@ type DrainStatus struct {
 
 func (x *DrainStatus) Reset() {
 	*x = DrainStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[5]
+	mi := &file_dona_v1_control_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2387,7 +2449,7 @@ func (x *DrainStatus) String() string {
 func (*DrainStatus) ProtoMessage() {}
 
 func (x *DrainStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[5]
+	mi := &file_dona_v1_control_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2400,7 +2462,7 @@ func (x *DrainStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainStatus.ProtoReflect.Descriptor instead.
 func (*DrainStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{5}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DrainStatus) GetWithdrawn() bool {
@@ -2441,7 +2503,7 @@ type RegisterAck struct {
 
 func (x *RegisterAck) Reset() {
 	*x = RegisterAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[6]
+	mi := &file_dona_v1_control_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2453,7 +2515,7 @@ func (x *RegisterAck) String() string {
 func (*RegisterAck) ProtoMessage() {}
 
 func (x *RegisterAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[6]
+	mi := &file_dona_v1_control_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2466,7 +2528,7 @@ func (x *RegisterAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAck.ProtoReflect.Descriptor instead.
 func (*RegisterAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{6}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RegisterAck) GetLeaseId() string {
@@ -2504,7 +2566,7 @@ type WatchConfigRequest struct {
 
 func (x *WatchConfigRequest) Reset() {
 	*x = WatchConfigRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[7]
+	mi := &file_dona_v1_control_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2516,7 +2578,7 @@ func (x *WatchConfigRequest) String() string {
 func (*WatchConfigRequest) ProtoMessage() {}
 
 func (x *WatchConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[7]
+	mi := &file_dona_v1_control_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2529,7 +2591,7 @@ func (x *WatchConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchConfigRequest.ProtoReflect.Descriptor instead.
 func (*WatchConfigRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{7}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *WatchConfigRequest) GetService() string {
@@ -2661,7 +2723,7 @@ type ConfigSnapshot struct {
 
 func (x *ConfigSnapshot) Reset() {
 	*x = ConfigSnapshot{}
-	mi := &file_dona_v1_control_proto_msgTypes[8]
+	mi := &file_dona_v1_control_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2673,7 +2735,7 @@ func (x *ConfigSnapshot) String() string {
 func (*ConfigSnapshot) ProtoMessage() {}
 
 func (x *ConfigSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[8]
+	mi := &file_dona_v1_control_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2686,7 +2748,7 @@ func (x *ConfigSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigSnapshot.ProtoReflect.Descriptor instead.
 func (*ConfigSnapshot) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{8}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ConfigSnapshot) GetService() string {
@@ -2869,7 +2931,7 @@ type ConnectionRules struct {
 
 func (x *ConnectionRules) Reset() {
 	*x = ConnectionRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[9]
+	mi := &file_dona_v1_control_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2881,7 +2943,7 @@ func (x *ConnectionRules) String() string {
 func (*ConnectionRules) ProtoMessage() {}
 
 func (x *ConnectionRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[9]
+	mi := &file_dona_v1_control_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2894,7 +2956,7 @@ func (x *ConnectionRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectionRules.ProtoReflect.Descriptor instead.
 func (*ConnectionRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{9}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ConnectionRules) GetMtlsRequired() bool {
@@ -2958,7 +3020,7 @@ type Boundaries struct {
 
 func (x *Boundaries) Reset() {
 	*x = Boundaries{}
-	mi := &file_dona_v1_control_proto_msgTypes[10]
+	mi := &file_dona_v1_control_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2970,7 +3032,7 @@ func (x *Boundaries) String() string {
 func (*Boundaries) ProtoMessage() {}
 
 func (x *Boundaries) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[10]
+	mi := &file_dona_v1_control_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2983,7 +3045,7 @@ func (x *Boundaries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Boundaries.ProtoReflect.Descriptor instead.
 func (*Boundaries) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{10}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Boundaries) GetCaller() string {
@@ -3025,7 +3087,7 @@ type PreviewTarget struct {
 
 func (x *PreviewTarget) Reset() {
 	*x = PreviewTarget{}
-	mi := &file_dona_v1_control_proto_msgTypes[11]
+	mi := &file_dona_v1_control_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3037,7 +3099,7 @@ func (x *PreviewTarget) String() string {
 func (*PreviewTarget) ProtoMessage() {}
 
 func (x *PreviewTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[11]
+	mi := &file_dona_v1_control_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3050,7 +3112,7 @@ func (x *PreviewTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewTarget.ProtoReflect.Descriptor instead.
 func (*PreviewTarget) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{11}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *PreviewTarget) GetRolloutId() string {
@@ -3086,7 +3148,7 @@ type LastResort struct {
 
 func (x *LastResort) Reset() {
 	*x = LastResort{}
-	mi := &file_dona_v1_control_proto_msgTypes[12]
+	mi := &file_dona_v1_control_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3098,7 +3160,7 @@ func (x *LastResort) String() string {
 func (*LastResort) ProtoMessage() {}
 
 func (x *LastResort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[12]
+	mi := &file_dona_v1_control_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3111,7 +3173,7 @@ func (x *LastResort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastResort.ProtoReflect.Descriptor instead.
 func (*LastResort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{12}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LastResort) GetVariants() []string {
@@ -3160,7 +3222,7 @@ type LastResortEndpoint struct {
 
 func (x *LastResortEndpoint) Reset() {
 	*x = LastResortEndpoint{}
-	mi := &file_dona_v1_control_proto_msgTypes[13]
+	mi := &file_dona_v1_control_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3172,7 +3234,7 @@ func (x *LastResortEndpoint) String() string {
 func (*LastResortEndpoint) ProtoMessage() {}
 
 func (x *LastResortEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[13]
+	mi := &file_dona_v1_control_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3185,7 +3247,7 @@ func (x *LastResortEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastResortEndpoint.ProtoReflect.Descriptor instead.
 func (*LastResortEndpoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{13}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LastResortEndpoint) GetEndpoint() *Endpoint {
@@ -3210,21 +3272,24 @@ func (x *LastResortEndpoint) GetSilentUnixMs() int64 {
 }
 
 type Endpoint struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	Variant       string                 `protobuf:"bytes,3,opt,name=variant,proto3" json:"variant,omitempty"`
-	Region        string                 `protobuf:"bytes,4,opt,name=region,proto3" json:"region,omitempty"`
-	LbWeight      uint32                 `protobuf:"varint,5,opt,name=lb_weight,json=lbWeight,proto3" json:"lb_weight,omitempty"` // 1..100 computed by the host; 0 = draining
-	Zone          string                 `protobuf:"bytes,6,opt,name=zone,proto3" json:"zone,omitempty"`
-	Mtls          bool                   `protobuf:"varint,7,opt,name=mtls,proto3" json:"mtls,omitempty"` // callers with a workload identity must use mTLS; outside checksum format 1
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Id       string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Address  string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Variant  string                 `protobuf:"bytes,3,opt,name=variant,proto3" json:"variant,omitempty"`
+	Region   string                 `protobuf:"bytes,4,opt,name=region,proto3" json:"region,omitempty"`
+	LbWeight uint32                 `protobuf:"varint,5,opt,name=lb_weight,json=lbWeight,proto3" json:"lb_weight,omitempty"` // 1..100 computed by the host; 0 = draining
+	Zone     string                 `protobuf:"bytes,6,opt,name=zone,proto3" json:"zone,omitempty"`
+	Mtls     bool                   `protobuf:"varint,7,opt,name=mtls,proto3" json:"mtls,omitempty"` // callers with a workload identity must use mTLS; outside checksum format 1
+	// Set while the endpoint is silent: the fingerprint of its certificate, which it cannot renew. See
+	// CallerList.silent_certificates. Outside checksum format 1.
+	SilentCertificate []byte `protobuf:"bytes,8,opt,name=silent_certificate,json=silentCertificate,proto3" json:"silent_certificate,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_dona_v1_control_proto_msgTypes[14]
+	mi := &file_dona_v1_control_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3236,7 +3301,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[14]
+	mi := &file_dona_v1_control_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3249,7 +3314,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{14}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Endpoint) GetId() string {
@@ -3301,6 +3366,13 @@ func (x *Endpoint) GetMtls() bool {
 	return false
 }
 
+func (x *Endpoint) GetSilentCertificate() []byte {
+	if x != nil {
+		return x.SilentCertificate
+	}
+	return nil
+}
+
 type VariantWeight struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Variant string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
@@ -3323,7 +3395,7 @@ type VariantWeight struct {
 
 func (x *VariantWeight) Reset() {
 	*x = VariantWeight{}
-	mi := &file_dona_v1_control_proto_msgTypes[15]
+	mi := &file_dona_v1_control_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3335,7 +3407,7 @@ func (x *VariantWeight) String() string {
 func (*VariantWeight) ProtoMessage() {}
 
 func (x *VariantWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[15]
+	mi := &file_dona_v1_control_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3348,7 +3420,7 @@ func (x *VariantWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantWeight.ProtoReflect.Descriptor instead.
 func (*VariantWeight) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{15}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *VariantWeight) GetVariant() string {
@@ -3433,7 +3505,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_dona_v1_control_proto_msgTypes[16]
+	mi := &file_dona_v1_control_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3445,7 +3517,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[16]
+	mi := &file_dona_v1_control_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3458,7 +3530,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{16}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Route) GetName() string {
@@ -3495,7 +3567,7 @@ type SetWeightsRequest struct {
 
 func (x *SetWeightsRequest) Reset() {
 	*x = SetWeightsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[17]
+	mi := &file_dona_v1_control_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3507,7 +3579,7 @@ func (x *SetWeightsRequest) String() string {
 func (*SetWeightsRequest) ProtoMessage() {}
 
 func (x *SetWeightsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[17]
+	mi := &file_dona_v1_control_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3520,7 +3592,7 @@ func (x *SetWeightsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetWeightsRequest.ProtoReflect.Descriptor instead.
 func (*SetWeightsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{17}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SetWeightsRequest) GetService() string {
@@ -3568,7 +3640,7 @@ type VariantShare struct {
 
 func (x *VariantShare) Reset() {
 	*x = VariantShare{}
-	mi := &file_dona_v1_control_proto_msgTypes[18]
+	mi := &file_dona_v1_control_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3580,7 +3652,7 @@ func (x *VariantShare) String() string {
 func (*VariantShare) ProtoMessage() {}
 
 func (x *VariantShare) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[18]
+	mi := &file_dona_v1_control_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3593,7 +3665,7 @@ func (x *VariantShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantShare.ProtoReflect.Descriptor instead.
 func (*VariantShare) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{18}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *VariantShare) GetVariant() string {
@@ -3624,7 +3696,7 @@ type TrafficSplit struct {
 
 func (x *TrafficSplit) Reset() {
 	*x = TrafficSplit{}
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3636,7 +3708,7 @@ func (x *TrafficSplit) String() string {
 func (*TrafficSplit) ProtoMessage() {}
 
 func (x *TrafficSplit) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3649,7 +3721,7 @@ func (x *TrafficSplit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficSplit.ProtoReflect.Descriptor instead.
 func (*TrafficSplit) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TrafficSplit) GetShares() []*VariantShare {
@@ -3678,7 +3750,7 @@ type ResidencyPolicy struct {
 
 func (x *ResidencyPolicy) Reset() {
 	*x = ResidencyPolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3690,7 +3762,7 @@ func (x *ResidencyPolicy) String() string {
 func (*ResidencyPolicy) ProtoMessage() {}
 
 func (x *ResidencyPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3703,7 +3775,7 @@ func (x *ResidencyPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResidencyPolicy.ProtoReflect.Descriptor instead.
 func (*ResidencyPolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ResidencyPolicy) GetAllowedRegions() []string {
@@ -3748,7 +3820,7 @@ type FlagRule struct {
 
 func (x *FlagRule) Reset() {
 	*x = FlagRule{}
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3760,7 +3832,7 @@ func (x *FlagRule) String() string {
 func (*FlagRule) ProtoMessage() {}
 
 func (x *FlagRule) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3773,7 +3845,7 @@ func (x *FlagRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagRule.ProtoReflect.Descriptor instead.
 func (*FlagRule) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *FlagRule) GetFlag() string {
@@ -3884,7 +3956,7 @@ type FlagValue struct {
 
 func (x *FlagValue) Reset() {
 	*x = FlagValue{}
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3896,7 +3968,7 @@ func (x *FlagValue) String() string {
 func (*FlagValue) ProtoMessage() {}
 
 func (x *FlagValue) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3909,7 +3981,7 @@ func (x *FlagValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagValue.ProtoReflect.Descriptor instead.
 func (*FlagValue) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *FlagValue) GetVariant() string {
@@ -3947,7 +4019,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3959,7 +4031,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3972,7 +4044,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Condition) GetSubject() isCondition_Subject {
@@ -4093,7 +4165,7 @@ type Bucketing struct {
 
 func (x *Bucketing) Reset() {
 	*x = Bucketing{}
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4105,7 +4177,7 @@ func (x *Bucketing) String() string {
 func (*Bucketing) ProtoMessage() {}
 
 func (x *Bucketing) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4118,7 +4190,7 @@ func (x *Bucketing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucketing.ProtoReflect.Descriptor instead.
 func (*Bucketing) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Bucketing) GetAttribute() string {
@@ -4152,7 +4224,7 @@ type SplitShare struct {
 
 func (x *SplitShare) Reset() {
 	*x = SplitShare{}
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4164,7 +4236,7 @@ func (x *SplitShare) String() string {
 func (*SplitShare) ProtoMessage() {}
 
 func (x *SplitShare) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4177,7 +4249,7 @@ func (x *SplitShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitShare.ProtoReflect.Descriptor instead.
 func (*SplitShare) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SplitShare) GetVariant() string {
@@ -4213,7 +4285,7 @@ type TargetingRule struct {
 
 func (x *TargetingRule) Reset() {
 	*x = TargetingRule{}
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4225,7 +4297,7 @@ func (x *TargetingRule) String() string {
 func (*TargetingRule) ProtoMessage() {}
 
 func (x *TargetingRule) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4238,7 +4310,7 @@ func (x *TargetingRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetingRule.ProtoReflect.Descriptor instead.
 func (*TargetingRule) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TargetingRule) GetAttribute() string {
@@ -4306,7 +4378,7 @@ type SetFlagRequest struct {
 
 func (x *SetFlagRequest) Reset() {
 	*x = SetFlagRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4318,7 +4390,7 @@ func (x *SetFlagRequest) String() string {
 func (*SetFlagRequest) ProtoMessage() {}
 
 func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4331,7 +4403,7 @@ func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetFlagRequest.ProtoReflect.Descriptor instead.
 func (*SetFlagRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SetFlagRequest) GetRule() *FlagRule {
@@ -4390,7 +4462,7 @@ type FlagInfo struct {
 
 func (x *FlagInfo) Reset() {
 	*x = FlagInfo{}
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4402,7 +4474,7 @@ func (x *FlagInfo) String() string {
 func (*FlagInfo) ProtoMessage() {}
 
 func (x *FlagInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4415,7 +4487,7 @@ func (x *FlagInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagInfo.ProtoReflect.Descriptor instead.
 func (*FlagInfo) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FlagInfo) GetDescription() string {
@@ -4470,7 +4542,7 @@ type StatsBatch struct {
 
 func (x *StatsBatch) Reset() {
 	*x = StatsBatch{}
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4482,7 +4554,7 @@ func (x *StatsBatch) String() string {
 func (*StatsBatch) ProtoMessage() {}
 
 func (x *StatsBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4495,7 +4567,7 @@ func (x *StatsBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatsBatch.ProtoReflect.Descriptor instead.
 func (*StatsBatch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *StatsBatch) GetCalls() []*CallOutcome {
@@ -4654,7 +4726,7 @@ type CallAccount struct {
 
 func (x *CallAccount) Reset() {
 	*x = CallAccount{}
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4666,7 +4738,7 @@ func (x *CallAccount) String() string {
 func (*CallAccount) ProtoMessage() {}
 
 func (x *CallAccount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4679,7 +4751,7 @@ func (x *CallAccount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallAccount.ProtoReflect.Descriptor instead.
 func (*CallAccount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CallAccount) GetCalls() uint64 {
@@ -4782,7 +4854,7 @@ type RouteWatch struct {
 
 func (x *RouteWatch) Reset() {
 	*x = RouteWatch{}
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4794,7 +4866,7 @@ func (x *RouteWatch) String() string {
 func (*RouteWatch) ProtoMessage() {}
 
 func (x *RouteWatch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4807,7 +4879,7 @@ func (x *RouteWatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteWatch.ProtoReflect.Descriptor instead.
 func (*RouteWatch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RouteWatch) GetTests() []*RouteTest {
@@ -4864,7 +4936,7 @@ type RouteTest struct {
 
 func (x *RouteTest) Reset() {
 	*x = RouteTest{}
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4876,7 +4948,7 @@ func (x *RouteTest) String() string {
 func (*RouteTest) ProtoMessage() {}
 
 func (x *RouteTest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4889,7 +4961,7 @@ func (x *RouteTest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteTest.ProtoReflect.Descriptor instead.
 func (*RouteTest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RouteTest) GetVariant() string {
@@ -4978,7 +5050,7 @@ type RehearsalSettings struct {
 
 func (x *RehearsalSettings) Reset() {
 	*x = RehearsalSettings{}
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4990,7 +5062,7 @@ func (x *RehearsalSettings) String() string {
 func (*RehearsalSettings) ProtoMessage() {}
 
 func (x *RehearsalSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5003,7 +5075,7 @@ func (x *RehearsalSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RehearsalSettings.ProtoReflect.Descriptor instead.
 func (*RehearsalSettings) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RehearsalSettings) GetExclude() []string {
@@ -5054,7 +5126,7 @@ type BakeSettings struct {
 
 func (x *BakeSettings) Reset() {
 	*x = BakeSettings{}
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5066,7 +5138,7 @@ func (x *BakeSettings) String() string {
 func (*BakeSettings) ProtoMessage() {}
 
 func (x *BakeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5079,7 +5151,7 @@ func (x *BakeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeSettings.ProtoReflect.Descriptor instead.
 func (*BakeSettings) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *BakeSettings) GetVariant() string {
@@ -5126,7 +5198,7 @@ type RehearsalReport struct {
 
 func (x *RehearsalReport) Reset() {
 	*x = RehearsalReport{}
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5138,7 +5210,7 @@ func (x *RehearsalReport) String() string {
 func (*RehearsalReport) ProtoMessage() {}
 
 func (x *RehearsalReport) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5151,7 +5223,7 @@ func (x *RehearsalReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RehearsalReport.ProtoReflect.Descriptor instead.
 func (*RehearsalReport) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RehearsalReport) GetService() string {
@@ -5220,7 +5292,7 @@ type Page struct {
 
 func (x *Page) Reset() {
 	*x = Page{}
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5232,7 +5304,7 @@ func (x *Page) String() string {
 func (*Page) ProtoMessage() {}
 
 func (x *Page) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5245,7 +5317,7 @@ func (x *Page) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Page.ProtoReflect.Descriptor instead.
 func (*Page) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Page) GetUrl() string {
@@ -5306,7 +5378,7 @@ type RouteOpinions struct {
 
 func (x *RouteOpinions) Reset() {
 	*x = RouteOpinions{}
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5318,7 +5390,7 @@ func (x *RouteOpinions) String() string {
 func (*RouteOpinions) ProtoMessage() {}
 
 func (x *RouteOpinions) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5331,7 +5403,7 @@ func (x *RouteOpinions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteOpinions.ProtoReflect.Descriptor instead.
 func (*RouteOpinions) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RouteOpinions) GetRoute() string {
@@ -5396,7 +5468,7 @@ type RoutingProblems struct {
 
 func (x *RoutingProblems) Reset() {
 	*x = RoutingProblems{}
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5408,7 +5480,7 @@ func (x *RoutingProblems) String() string {
 func (*RoutingProblems) ProtoMessage() {}
 
 func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5421,7 +5493,7 @@ func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoutingProblems.ProtoReflect.Descriptor instead.
 func (*RoutingProblems) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RoutingProblems) GetService() string {
@@ -5464,7 +5536,7 @@ type CertificateProblem struct {
 
 func (x *CertificateProblem) Reset() {
 	*x = CertificateProblem{}
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5476,7 +5548,7 @@ func (x *CertificateProblem) String() string {
 func (*CertificateProblem) ProtoMessage() {}
 
 func (x *CertificateProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5489,7 +5561,7 @@ func (x *CertificateProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateProblem.ProtoReflect.Descriptor instead.
 func (*CertificateProblem) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CertificateProblem) GetDomain() string {
@@ -5529,7 +5601,7 @@ type FlagUse struct {
 
 func (x *FlagUse) Reset() {
 	*x = FlagUse{}
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5541,7 +5613,7 @@ func (x *FlagUse) String() string {
 func (*FlagUse) ProtoMessage() {}
 
 func (x *FlagUse) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5554,7 +5626,7 @@ func (x *FlagUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagUse.ProtoReflect.Descriptor instead.
 func (*FlagUse) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *FlagUse) GetService() string {
@@ -5615,7 +5687,7 @@ type OpenCalls struct {
 
 func (x *OpenCalls) Reset() {
 	*x = OpenCalls{}
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5627,7 +5699,7 @@ func (x *OpenCalls) String() string {
 func (*OpenCalls) ProtoMessage() {}
 
 func (x *OpenCalls) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5640,7 +5712,7 @@ func (x *OpenCalls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenCalls.ProtoReflect.Descriptor instead.
 func (*OpenCalls) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *OpenCalls) GetService() string {
@@ -5747,7 +5819,7 @@ type CallOutcome struct {
 
 func (x *CallOutcome) Reset() {
 	*x = CallOutcome{}
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5759,7 +5831,7 @@ func (x *CallOutcome) String() string {
 func (*CallOutcome) ProtoMessage() {}
 
 func (x *CallOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5772,7 +5844,7 @@ func (x *CallOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
 func (*CallOutcome) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *CallOutcome) GetService() string {
@@ -5911,7 +5983,7 @@ type Exposure struct {
 
 func (x *Exposure) Reset() {
 	*x = Exposure{}
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5923,7 +5995,7 @@ func (x *Exposure) String() string {
 func (*Exposure) ProtoMessage() {}
 
 func (x *Exposure) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5936,7 +6008,7 @@ func (x *Exposure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exposure.ProtoReflect.Descriptor instead.
 func (*Exposure) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Exposure) GetFlag() string {
@@ -6014,7 +6086,7 @@ type AuditEvent struct {
 
 func (x *AuditEvent) Reset() {
 	*x = AuditEvent{}
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6026,7 +6098,7 @@ func (x *AuditEvent) String() string {
 func (*AuditEvent) ProtoMessage() {}
 
 func (x *AuditEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6039,7 +6111,7 @@ func (x *AuditEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvent.ProtoReflect.Descriptor instead.
 func (*AuditEvent) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *AuditEvent) GetService() string {
@@ -6124,7 +6196,7 @@ type AppliedConfig struct {
 
 func (x *AppliedConfig) Reset() {
 	*x = AppliedConfig{}
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6136,7 +6208,7 @@ func (x *AppliedConfig) String() string {
 func (*AppliedConfig) ProtoMessage() {}
 
 func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6149,7 +6221,7 @@ func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedConfig.ProtoReflect.Descriptor instead.
 func (*AppliedConfig) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *AppliedConfig) GetService() string {
@@ -6199,7 +6271,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6211,7 +6283,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6224,7 +6296,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ReportAck) GetAcceptedSequence() uint64 {
@@ -6341,7 +6413,7 @@ type StartRolloutRequest struct {
 
 func (x *StartRolloutRequest) Reset() {
 	*x = StartRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6353,7 +6425,7 @@ func (x *StartRolloutRequest) String() string {
 func (*StartRolloutRequest) ProtoMessage() {}
 
 func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6366,7 +6438,7 @@ func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRolloutRequest.ProtoReflect.Descriptor instead.
 func (*StartRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *StartRolloutRequest) GetService() string {
@@ -6676,7 +6748,7 @@ type ExploreLogin struct {
 
 func (x *ExploreLogin) Reset() {
 	*x = ExploreLogin{}
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6688,7 +6760,7 @@ func (x *ExploreLogin) String() string {
 func (*ExploreLogin) ProtoMessage() {}
 
 func (x *ExploreLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6701,7 +6773,7 @@ func (x *ExploreLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExploreLogin.ProtoReflect.Descriptor instead.
 func (*ExploreLogin) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ExploreLogin) GetPage() string {
@@ -6736,7 +6808,7 @@ type RolloutStep struct {
 
 func (x *RolloutStep) Reset() {
 	*x = RolloutStep{}
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6748,7 +6820,7 @@ func (x *RolloutStep) String() string {
 func (*RolloutStep) ProtoMessage() {}
 
 func (x *RolloutStep) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6761,7 +6833,7 @@ func (x *RolloutStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStep.ProtoReflect.Descriptor instead.
 func (*RolloutStep) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RolloutStep) GetBasisPoints() uint32 {
@@ -6815,7 +6887,7 @@ type AnalysisQuery struct {
 
 func (x *AnalysisQuery) Reset() {
 	*x = AnalysisQuery{}
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6827,7 +6899,7 @@ func (x *AnalysisQuery) String() string {
 func (*AnalysisQuery) ProtoMessage() {}
 
 func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6840,7 +6912,7 @@ func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisQuery.ProtoReflect.Descriptor instead.
 func (*AnalysisQuery) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *AnalysisQuery) GetName() string {
@@ -6984,7 +7056,7 @@ type ControlRolloutRequest struct {
 
 func (x *ControlRolloutRequest) Reset() {
 	*x = ControlRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6996,7 +7068,7 @@ func (x *ControlRolloutRequest) String() string {
 func (*ControlRolloutRequest) ProtoMessage() {}
 
 func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7009,7 +7081,7 @@ func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ControlRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ControlRolloutRequest) GetService() string {
@@ -7082,7 +7154,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7094,7 +7166,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7107,7 +7179,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Alert) GetKind() Alert_Kind {
@@ -7235,7 +7307,7 @@ type RolloutStatus struct {
 
 func (x *RolloutStatus) Reset() {
 	*x = RolloutStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7247,7 +7319,7 @@ func (x *RolloutStatus) String() string {
 func (*RolloutStatus) ProtoMessage() {}
 
 func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7260,7 +7332,7 @@ func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStatus.ProtoReflect.Descriptor instead.
 func (*RolloutStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RolloutStatus) GetService() string {
@@ -7573,7 +7645,7 @@ type ReleaseSummary struct {
 
 func (x *ReleaseSummary) Reset() {
 	*x = ReleaseSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7585,7 +7657,7 @@ func (x *ReleaseSummary) String() string {
 func (*ReleaseSummary) ProtoMessage() {}
 
 func (x *ReleaseSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7598,7 +7670,7 @@ func (x *ReleaseSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseSummary.ProtoReflect.Descriptor instead.
 func (*ReleaseSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ReleaseSummary) GetLevel() ReleaseSummary_Level {
@@ -7699,7 +7771,7 @@ type BakeStatus struct {
 
 func (x *BakeStatus) Reset() {
 	*x = BakeStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7711,7 +7783,7 @@ func (x *BakeStatus) String() string {
 func (*BakeStatus) ProtoMessage() {}
 
 func (x *BakeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7724,7 +7796,7 @@ func (x *BakeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeStatus.ProtoReflect.Descriptor instead.
 func (*BakeStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *BakeStatus) GetVariant() string {
@@ -7776,7 +7848,7 @@ type AfterPromotionStatus struct {
 
 func (x *AfterPromotionStatus) Reset() {
 	*x = AfterPromotionStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7788,7 +7860,7 @@ func (x *AfterPromotionStatus) String() string {
 func (*AfterPromotionStatus) ProtoMessage() {}
 
 func (x *AfterPromotionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7801,7 +7873,7 @@ func (x *AfterPromotionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AfterPromotionStatus.ProtoReflect.Descriptor instead.
 func (*AfterPromotionStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *AfterPromotionStatus) GetVariant() string {
@@ -7854,7 +7926,7 @@ type AnalysisResult struct {
 
 func (x *AnalysisResult) Reset() {
 	*x = AnalysisResult{}
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7866,7 +7938,7 @@ func (x *AnalysisResult) String() string {
 func (*AnalysisResult) ProtoMessage() {}
 
 func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7879,7 +7951,7 @@ func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisResult.ProtoReflect.Descriptor instead.
 func (*AnalysisResult) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *AnalysisResult) GetName() string {
@@ -7997,7 +8069,7 @@ type VariantStats struct {
 
 func (x *VariantStats) Reset() {
 	*x = VariantStats{}
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8009,7 +8081,7 @@ func (x *VariantStats) String() string {
 func (*VariantStats) ProtoMessage() {}
 
 func (x *VariantStats) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8022,7 +8094,7 @@ func (x *VariantStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantStats.ProtoReflect.Descriptor instead.
 func (*VariantStats) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *VariantStats) GetVariant() string {
@@ -8101,7 +8173,7 @@ type RegisterArtifactRequest struct {
 
 func (x *RegisterArtifactRequest) Reset() {
 	*x = RegisterArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8113,7 +8185,7 @@ func (x *RegisterArtifactRequest) String() string {
 func (*RegisterArtifactRequest) ProtoMessage() {}
 
 func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8126,7 +8198,7 @@ func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterArtifactRequest.ProtoReflect.Descriptor instead.
 func (*RegisterArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RegisterArtifactRequest) GetService() string {
@@ -8179,7 +8251,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8191,7 +8263,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8204,7 +8276,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Artifact) GetService() string {
@@ -8268,7 +8340,7 @@ type CreateReleaseRequest struct {
 
 func (x *CreateReleaseRequest) Reset() {
 	*x = CreateReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8280,7 +8352,7 @@ func (x *CreateReleaseRequest) String() string {
 func (*CreateReleaseRequest) ProtoMessage() {}
 
 func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8293,7 +8365,7 @@ func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CreateReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *CreateReleaseRequest) GetService() string {
@@ -8339,7 +8411,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8351,7 +8423,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8364,7 +8436,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Release) GetService() string {
@@ -8436,7 +8508,7 @@ type StartDeploymentRequest struct {
 
 func (x *StartDeploymentRequest) Reset() {
 	*x = StartDeploymentRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8448,7 +8520,7 @@ func (x *StartDeploymentRequest) String() string {
 func (*StartDeploymentRequest) ProtoMessage() {}
 
 func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8461,7 +8533,7 @@ func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*StartDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *StartDeploymentRequest) GetReleaseId() string {
@@ -8537,7 +8609,7 @@ type Deployment struct {
 
 func (x *Deployment) Reset() {
 	*x = Deployment{}
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8549,7 +8621,7 @@ func (x *Deployment) String() string {
 func (*Deployment) ProtoMessage() {}
 
 func (x *Deployment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8562,7 +8634,7 @@ func (x *Deployment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
 func (*Deployment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Deployment) GetId() string {
@@ -8641,7 +8713,7 @@ type SetIngressRequest struct {
 
 func (x *SetIngressRequest) Reset() {
 	*x = SetIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8653,7 +8725,7 @@ func (x *SetIngressRequest) String() string {
 func (*SetIngressRequest) ProtoMessage() {}
 
 func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8666,7 +8738,7 @@ func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIngressRequest.ProtoReflect.Descriptor instead.
 func (*SetIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *SetIngressRequest) GetService() string {
@@ -8717,7 +8789,7 @@ type SetSharedServiceRequest struct {
 
 func (x *SetSharedServiceRequest) Reset() {
 	*x = SetSharedServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8729,7 +8801,7 @@ func (x *SetSharedServiceRequest) String() string {
 func (*SetSharedServiceRequest) ProtoMessage() {}
 
 func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8742,7 +8814,7 @@ func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSharedServiceRequest.ProtoReflect.Descriptor instead.
 func (*SetSharedServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *SetSharedServiceRequest) GetService() string {
@@ -8816,7 +8888,7 @@ type SetServicePolicyRequest struct {
 
 func (x *SetServicePolicyRequest) Reset() {
 	*x = SetServicePolicyRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8828,7 +8900,7 @@ func (x *SetServicePolicyRequest) String() string {
 func (*SetServicePolicyRequest) ProtoMessage() {}
 
 func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8841,7 +8913,7 @@ func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetServicePolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetServicePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *SetServicePolicyRequest) GetService() string {
@@ -8979,7 +9051,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8991,7 +9063,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9004,7 +9076,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *GetStatusRequest) GetService() string {
@@ -9043,7 +9115,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9055,7 +9127,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9068,7 +9140,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *StatusReply) GetConfig() *ConfigSnapshot {
@@ -9233,7 +9305,7 @@ type ConnectionStatus struct {
 
 func (x *ConnectionStatus) Reset() {
 	*x = ConnectionStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9245,7 +9317,7 @@ func (x *ConnectionStatus) String() string {
 func (*ConnectionStatus) ProtoMessage() {}
 
 func (x *ConnectionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9258,7 +9330,7 @@ func (x *ConnectionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectionStatus.ProtoReflect.Descriptor instead.
 func (*ConnectionStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ConnectionStatus) GetPlaintextAccepted() bool {
@@ -9356,7 +9428,7 @@ type PrimarySwitch struct {
 
 func (x *PrimarySwitch) Reset() {
 	*x = PrimarySwitch{}
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9368,7 +9440,7 @@ func (x *PrimarySwitch) String() string {
 func (*PrimarySwitch) ProtoMessage() {}
 
 func (x *PrimarySwitch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9381,7 +9453,7 @@ func (x *PrimarySwitch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrimarySwitch.ProtoReflect.Descriptor instead.
 func (*PrimarySwitch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *PrimarySwitch) GetEpoch() uint64 {
@@ -9437,7 +9509,7 @@ type UnfencedEndpoint struct {
 
 func (x *UnfencedEndpoint) Reset() {
 	*x = UnfencedEndpoint{}
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9449,7 +9521,7 @@ func (x *UnfencedEndpoint) String() string {
 func (*UnfencedEndpoint) ProtoMessage() {}
 
 func (x *UnfencedEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9462,7 +9534,7 @@ func (x *UnfencedEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnfencedEndpoint.ProtoReflect.Descriptor instead.
 func (*UnfencedEndpoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *UnfencedEndpoint) GetId() string {
@@ -9497,7 +9569,7 @@ type PlaintextCaller struct {
 
 func (x *PlaintextCaller) Reset() {
 	*x = PlaintextCaller{}
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9509,7 +9581,7 @@ func (x *PlaintextCaller) String() string {
 func (*PlaintextCaller) ProtoMessage() {}
 
 func (x *PlaintextCaller) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9522,7 +9594,7 @@ func (x *PlaintextCaller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaintextCaller.ProtoReflect.Descriptor instead.
 func (*PlaintextCaller) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *PlaintextCaller) GetAddress() string {
@@ -9561,7 +9633,7 @@ type Primary struct {
 
 func (x *Primary) Reset() {
 	*x = Primary{}
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9573,7 +9645,7 @@ func (x *Primary) String() string {
 func (*Primary) ProtoMessage() {}
 
 func (x *Primary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9586,7 +9658,7 @@ func (x *Primary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Primary.ProtoReflect.Descriptor instead.
 func (*Primary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Primary) GetBoundary() string {
@@ -9648,7 +9720,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9660,7 +9732,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9673,7 +9745,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ServiceHealth) GetSummary() string {
@@ -9747,7 +9819,7 @@ type Outage struct {
 
 func (x *Outage) Reset() {
 	*x = Outage{}
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9759,7 +9831,7 @@ func (x *Outage) String() string {
 func (*Outage) ProtoMessage() {}
 
 func (x *Outage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9772,7 +9844,7 @@ func (x *Outage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outage.ProtoReflect.Descriptor instead.
 func (*Outage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Outage) GetSinceUnix() int64 {
@@ -9832,7 +9904,7 @@ type CallerStatus struct {
 
 func (x *CallerStatus) Reset() {
 	*x = CallerStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9844,7 +9916,7 @@ func (x *CallerStatus) String() string {
 func (*CallerStatus) ProtoMessage() {}
 
 func (x *CallerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9857,7 +9929,7 @@ func (x *CallerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerStatus.ProtoReflect.Descriptor instead.
 func (*CallerStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *CallerStatus) GetId() string {
@@ -9921,7 +9993,7 @@ type EndpointError struct {
 
 func (x *EndpointError) Reset() {
 	*x = EndpointError{}
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9933,7 +10005,7 @@ func (x *EndpointError) String() string {
 func (*EndpointError) ProtoMessage() {}
 
 func (x *EndpointError) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9946,7 +10018,7 @@ func (x *EndpointError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointError.ProtoReflect.Descriptor instead.
 func (*EndpointError) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *EndpointError) GetEndpointId() string {
@@ -9989,7 +10061,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10001,7 +10073,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10014,7 +10086,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -10056,7 +10128,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10068,7 +10140,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10081,7 +10153,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -10175,7 +10247,7 @@ type ServicePolicy struct {
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10187,7 +10259,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10200,7 +10272,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -10307,7 +10379,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10319,7 +10391,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10332,7 +10404,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -10383,7 +10455,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10395,7 +10467,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10408,7 +10480,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -10458,7 +10530,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10470,7 +10542,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10483,7 +10555,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Ingress) GetService() string {
@@ -10524,7 +10596,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10536,7 +10608,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10549,7 +10621,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -10575,7 +10647,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10587,7 +10659,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10600,7 +10672,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -10622,7 +10694,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10634,7 +10706,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10647,7 +10719,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *SharedService) GetService() string {
@@ -10687,7 +10759,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10699,7 +10771,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10712,7 +10784,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -10731,7 +10803,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10743,7 +10815,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10756,7 +10828,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -10775,7 +10847,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10787,7 +10859,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10800,7 +10872,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -10819,7 +10891,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10831,7 +10903,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10844,7 +10916,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -10864,7 +10936,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10876,7 +10948,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10889,7 +10961,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -10916,7 +10988,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10928,7 +11000,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10941,7 +11013,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -10968,7 +11040,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10980,7 +11052,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10993,7 +11065,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -11018,7 +11090,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11030,7 +11102,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11043,7 +11115,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
 }
 
 type ListServicesReply struct {
@@ -11055,7 +11127,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11067,7 +11139,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11080,7 +11152,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -11106,7 +11178,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[97]
+	mi := &file_dona_v1_control_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11118,7 +11190,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[97]
+	mi := &file_dona_v1_control_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11131,7 +11203,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{97}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -11206,7 +11278,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[98]
+	mi := &file_dona_v1_control_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11218,7 +11290,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[98]
+	mi := &file_dona_v1_control_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11231,7 +11303,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{98}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -11315,7 +11387,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_dona_v1_control_proto_msgTypes[99]
+	mi := &file_dona_v1_control_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11327,7 +11399,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[99]
+	mi := &file_dona_v1_control_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11340,7 +11412,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{99}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Comparison) GetAll() *ComparedTraffic {
@@ -11492,7 +11564,7 @@ type SuspectedRoute struct {
 
 func (x *SuspectedRoute) Reset() {
 	*x = SuspectedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[100]
+	mi := &file_dona_v1_control_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11504,7 +11576,7 @@ func (x *SuspectedRoute) String() string {
 func (*SuspectedRoute) ProtoMessage() {}
 
 func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[100]
+	mi := &file_dona_v1_control_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11517,7 +11589,7 @@ func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuspectedRoute.ProtoReflect.Descriptor instead.
 func (*SuspectedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{100}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *SuspectedRoute) GetRoute() string {
@@ -11631,7 +11703,7 @@ type FailedRoute struct {
 
 func (x *FailedRoute) Reset() {
 	*x = FailedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[101]
+	mi := &file_dona_v1_control_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11643,7 +11715,7 @@ func (x *FailedRoute) String() string {
 func (*FailedRoute) ProtoMessage() {}
 
 func (x *FailedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[101]
+	mi := &file_dona_v1_control_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11656,7 +11728,7 @@ func (x *FailedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedRoute.ProtoReflect.Descriptor instead.
 func (*FailedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{101}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *FailedRoute) GetRoute() string {
@@ -11786,7 +11858,7 @@ type ComparedTraffic struct {
 
 func (x *ComparedTraffic) Reset() {
 	*x = ComparedTraffic{}
-	mi := &file_dona_v1_control_proto_msgTypes[102]
+	mi := &file_dona_v1_control_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11798,7 +11870,7 @@ func (x *ComparedTraffic) String() string {
 func (*ComparedTraffic) ProtoMessage() {}
 
 func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[102]
+	mi := &file_dona_v1_control_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11811,7 +11883,7 @@ func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedTraffic.ProtoReflect.Descriptor instead.
 func (*ComparedTraffic) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{102}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ComparedTraffic) GetRoute() string {
@@ -11855,7 +11927,7 @@ type ComparedPeriod struct {
 
 func (x *ComparedPeriod) Reset() {
 	*x = ComparedPeriod{}
-	mi := &file_dona_v1_control_proto_msgTypes[103]
+	mi := &file_dona_v1_control_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11867,7 +11939,7 @@ func (x *ComparedPeriod) String() string {
 func (*ComparedPeriod) ProtoMessage() {}
 
 func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[103]
+	mi := &file_dona_v1_control_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11880,7 +11952,7 @@ func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedPeriod.ProtoReflect.Descriptor instead.
 func (*ComparedPeriod) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{103}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ComparedPeriod) GetBasisPoints() uint32 {
@@ -11932,7 +12004,7 @@ type Cohort struct {
 
 func (x *Cohort) Reset() {
 	*x = Cohort{}
-	mi := &file_dona_v1_control_proto_msgTypes[104]
+	mi := &file_dona_v1_control_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11944,7 +12016,7 @@ func (x *Cohort) String() string {
 func (*Cohort) ProtoMessage() {}
 
 func (x *Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[104]
+	mi := &file_dona_v1_control_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11957,7 +12029,7 @@ func (x *Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cohort.ProtoReflect.Descriptor instead.
 func (*Cohort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{104}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Cohort) GetRequests() uint64 {
@@ -12041,7 +12113,7 @@ type SymptomCount struct {
 
 func (x *SymptomCount) Reset() {
 	*x = SymptomCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[105]
+	mi := &file_dona_v1_control_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12053,7 +12125,7 @@ func (x *SymptomCount) String() string {
 func (*SymptomCount) ProtoMessage() {}
 
 func (x *SymptomCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[105]
+	mi := &file_dona_v1_control_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12066,7 +12138,7 @@ func (x *SymptomCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymptomCount.ProtoReflect.Descriptor instead.
 func (*SymptomCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{105}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *SymptomCount) GetSymptom() string {
@@ -12182,7 +12254,7 @@ type CallSample struct {
 
 func (x *CallSample) Reset() {
 	*x = CallSample{}
-	mi := &file_dona_v1_control_proto_msgTypes[106]
+	mi := &file_dona_v1_control_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12194,7 +12266,7 @@ func (x *CallSample) String() string {
 func (*CallSample) ProtoMessage() {}
 
 func (x *CallSample) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[106]
+	mi := &file_dona_v1_control_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12207,7 +12279,7 @@ func (x *CallSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallSample.ProtoReflect.Descriptor instead.
 func (*CallSample) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{106}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *CallSample) GetBasisPoints() uint32 {
@@ -12441,7 +12513,7 @@ type ShapeChange struct {
 
 func (x *ShapeChange) Reset() {
 	*x = ShapeChange{}
-	mi := &file_dona_v1_control_proto_msgTypes[107]
+	mi := &file_dona_v1_control_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12453,7 +12525,7 @@ func (x *ShapeChange) String() string {
 func (*ShapeChange) ProtoMessage() {}
 
 func (x *ShapeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[107]
+	mi := &file_dona_v1_control_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12466,7 +12538,7 @@ func (x *ShapeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeChange.ProtoReflect.Descriptor instead.
 func (*ShapeChange) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{107}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ShapeChange) GetField() string {
@@ -12504,7 +12576,7 @@ type ShapeObservation struct {
 
 func (x *ShapeObservation) Reset() {
 	*x = ShapeObservation{}
-	mi := &file_dona_v1_control_proto_msgTypes[108]
+	mi := &file_dona_v1_control_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12516,7 +12588,7 @@ func (x *ShapeObservation) String() string {
 func (*ShapeObservation) ProtoMessage() {}
 
 func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[108]
+	mi := &file_dona_v1_control_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12529,7 +12601,7 @@ func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeObservation.ProtoReflect.Descriptor instead.
 func (*ShapeObservation) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{108}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *ShapeObservation) GetId() uint32 {
@@ -12585,7 +12657,7 @@ type TestResults struct {
 
 func (x *TestResults) Reset() {
 	*x = TestResults{}
-	mi := &file_dona_v1_control_proto_msgTypes[109]
+	mi := &file_dona_v1_control_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12597,7 +12669,7 @@ func (x *TestResults) String() string {
 func (*TestResults) ProtoMessage() {}
 
 func (x *TestResults) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[109]
+	mi := &file_dona_v1_control_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12610,7 +12682,7 @@ func (x *TestResults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestResults.ProtoReflect.Descriptor instead.
 func (*TestResults) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{109}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *TestResults) GetRuns() []*TestRun {
@@ -12654,7 +12726,7 @@ type TestRun struct {
 
 func (x *TestRun) Reset() {
 	*x = TestRun{}
-	mi := &file_dona_v1_control_proto_msgTypes[110]
+	mi := &file_dona_v1_control_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12666,7 +12738,7 @@ func (x *TestRun) String() string {
 func (*TestRun) ProtoMessage() {}
 
 func (x *TestRun) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[110]
+	mi := &file_dona_v1_control_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12679,7 +12751,7 @@ func (x *TestRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestRun.ProtoReflect.Descriptor instead.
 func (*TestRun) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{110}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *TestRun) GetProblem() TestRun_Problem {
@@ -12721,7 +12793,7 @@ type TestCase struct {
 
 func (x *TestCase) Reset() {
 	*x = TestCase{}
-	mi := &file_dona_v1_control_proto_msgTypes[111]
+	mi := &file_dona_v1_control_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12733,7 +12805,7 @@ func (x *TestCase) String() string {
 func (*TestCase) ProtoMessage() {}
 
 func (x *TestCase) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[111]
+	mi := &file_dona_v1_control_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12746,7 +12818,7 @@ func (x *TestCase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestCase.ProtoReflect.Descriptor instead.
 func (*TestCase) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{111}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *TestCase) GetSuite() string {
@@ -12793,7 +12865,7 @@ type TestSummary struct {
 
 func (x *TestSummary) Reset() {
 	*x = TestSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[112]
+	mi := &file_dona_v1_control_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12805,7 +12877,7 @@ func (x *TestSummary) String() string {
 func (*TestSummary) ProtoMessage() {}
 
 func (x *TestSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[112]
+	mi := &file_dona_v1_control_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12818,7 +12890,7 @@ func (x *TestSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestSummary.ProtoReflect.Descriptor instead.
 func (*TestSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{112}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *TestSummary) GetPassed() uint32 {
@@ -12922,7 +12994,7 @@ type TrafficSplit_Boundary struct {
 
 func (x *TrafficSplit_Boundary) Reset() {
 	*x = TrafficSplit_Boundary{}
-	mi := &file_dona_v1_control_proto_msgTypes[115]
+	mi := &file_dona_v1_control_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12934,7 +13006,7 @@ func (x *TrafficSplit_Boundary) String() string {
 func (*TrafficSplit_Boundary) ProtoMessage() {}
 
 func (x *TrafficSplit_Boundary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[115]
+	mi := &file_dona_v1_control_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12947,7 +13019,7 @@ func (x *TrafficSplit_Boundary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficSplit_Boundary.ProtoReflect.Descriptor instead.
 func (*TrafficSplit_Boundary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{19, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{20, 0}
 }
 
 func (x *TrafficSplit_Boundary) GetName() string {
@@ -12975,7 +13047,7 @@ type ReleaseSummary_Evidence struct {
 
 func (x *ReleaseSummary_Evidence) Reset() {
 	*x = ReleaseSummary_Evidence{}
-	mi := &file_dona_v1_control_proto_msgTypes[116]
+	mi := &file_dona_v1_control_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12987,7 +13059,7 @@ func (x *ReleaseSummary_Evidence) String() string {
 func (*ReleaseSummary_Evidence) ProtoMessage() {}
 
 func (x *ReleaseSummary_Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[116]
+	mi := &file_dona_v1_control_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13000,7 +13072,7 @@ func (x *ReleaseSummary_Evidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseSummary_Evidence.ProtoReflect.Descriptor instead.
 func (*ReleaseSummary_Evidence) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55, 0}
 }
 
 func (x *ReleaseSummary_Evidence) GetLabel() string {
@@ -13037,7 +13109,7 @@ type ReleaseSummary_Action struct {
 
 func (x *ReleaseSummary_Action) Reset() {
 	*x = ReleaseSummary_Action{}
-	mi := &file_dona_v1_control_proto_msgTypes[117]
+	mi := &file_dona_v1_control_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13049,7 +13121,7 @@ func (x *ReleaseSummary_Action) String() string {
 func (*ReleaseSummary_Action) ProtoMessage() {}
 
 func (x *ReleaseSummary_Action) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[117]
+	mi := &file_dona_v1_control_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13062,7 +13134,7 @@ func (x *ReleaseSummary_Action) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseSummary_Action.ProtoReflect.Descriptor instead.
 func (*ReleaseSummary_Action) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54, 1}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55, 1}
 }
 
 func (x *ReleaseSummary_Action) GetKind() ReleaseSummary_Action_Kind {
@@ -13105,7 +13177,7 @@ var File_dona_v1_control_proto protoreflect.FileDescriptor
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a\x15dona/v1/sharing.proto\x1a google/protobuf/field_mask.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
-	"\x05Empty\"\x9c\t\n" +
+	"\x05Empty\"\xd7\t\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
@@ -13143,13 +13215,17 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\thas_tests\x18\x1e \x01(\bR\bhasTests\x12\x18\n" +
 	"\areplica\x18\x1f \x01(\bR\areplica\x12G\n" +
 	"\x11applied_primaries\x18  \x01(\v2\x1a.dona.v1.PrimaryAssignmentR\x10appliedPrimaries\x12\x1b\n" +
-	"\tformer_id\x18! \x01(\tR\bformerId\x1a9\n" +
+	"\tformer_id\x18! \x01(\tR\bformerId\x129\n" +
+	"\vcertificate\x18\" \x01(\v2\x17.dona.v1.OwnCertificateR\vcertificate\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
 	"\r_bake_secondsB\n" +
 	"\n" +
-	"\b_inspect\"\\\n" +
+	"\b_inspect\"K\n" +
+	"\x0eOwnCertificate\x12\x16\n" +
+	"\x06serial\x18\x01 \x01(\fR\x06serial\x12!\n" +
+	"\fexpires_unix\x18\x02 \x01(\x03R\vexpiresUnix\"\\\n" +
 	"\vErrorCounts\x12\x1d\n" +
 	"\n" +
 	"process_id\x18\x01 \x01(\x06R\tprocessId\x12.\n" +
@@ -13266,7 +13342,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x11CAUSE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fCAUSE_UNHEALTHY\x10\x01\x12\x15\n" +
 	"\x11CAUSE_TERMINATING\x10\x02\x12\x10\n" +
-	"\fCAUSE_SILENT\x10\x03\"\xab\x01\n" +
+	"\fCAUSE_SILENT\x10\x03\"\xda\x01\n" +
 	"\bEndpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
@@ -13274,7 +13350,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x06region\x18\x04 \x01(\tR\x06region\x12\x1b\n" +
 	"\tlb_weight\x18\x05 \x01(\rR\blbWeight\x12\x12\n" +
 	"\x04zone\x18\x06 \x01(\tR\x04zone\x12\x12\n" +
-	"\x04mtls\x18\a \x01(\bR\x04mtls\"\xcf\x02\n" +
+	"\x04mtls\x18\a \x01(\bR\x04mtls\x12-\n" +
+	"\x12silent_certificate\x18\b \x01(\fR\x11silentCertificate\"\xcf\x02\n" +
 	"\rVariantWeight\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x16\n" +
 	"\x06weight\x18\x02 \x01(\rR\x06weight\x12!\n" +
@@ -14536,7 +14613,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 29)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 124)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 125)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -14569,351 +14646,353 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(TestCase_Outcome)(0),                // 28: dona.v1.TestCase.Outcome
 	(*Empty)(nil),                        // 29: dona.v1.Empty
 	(*EndpointHeartbeat)(nil),            // 30: dona.v1.EndpointHeartbeat
-	(*ErrorCounts)(nil),                  // 31: dona.v1.ErrorCounts
-	(*UncaughtError)(nil),                // 32: dona.v1.UncaughtError
-	(*GetDrainStatusRequest)(nil),        // 33: dona.v1.GetDrainStatusRequest
-	(*DrainStatus)(nil),                  // 34: dona.v1.DrainStatus
-	(*RegisterAck)(nil),                  // 35: dona.v1.RegisterAck
-	(*WatchConfigRequest)(nil),           // 36: dona.v1.WatchConfigRequest
-	(*ConfigSnapshot)(nil),               // 37: dona.v1.ConfigSnapshot
-	(*ConnectionRules)(nil),              // 38: dona.v1.ConnectionRules
-	(*Boundaries)(nil),                   // 39: dona.v1.Boundaries
-	(*PreviewTarget)(nil),                // 40: dona.v1.PreviewTarget
-	(*LastResort)(nil),                   // 41: dona.v1.LastResort
-	(*LastResortEndpoint)(nil),           // 42: dona.v1.LastResortEndpoint
-	(*Endpoint)(nil),                     // 43: dona.v1.Endpoint
-	(*VariantWeight)(nil),                // 44: dona.v1.VariantWeight
-	(*Route)(nil),                        // 45: dona.v1.Route
-	(*SetWeightsRequest)(nil),            // 46: dona.v1.SetWeightsRequest
-	(*VariantShare)(nil),                 // 47: dona.v1.VariantShare
-	(*TrafficSplit)(nil),                 // 48: dona.v1.TrafficSplit
-	(*ResidencyPolicy)(nil),              // 49: dona.v1.ResidencyPolicy
-	(*FlagRule)(nil),                     // 50: dona.v1.FlagRule
-	(*FlagValue)(nil),                    // 51: dona.v1.FlagValue
-	(*Condition)(nil),                    // 52: dona.v1.Condition
-	(*Bucketing)(nil),                    // 53: dona.v1.Bucketing
-	(*SplitShare)(nil),                   // 54: dona.v1.SplitShare
-	(*TargetingRule)(nil),                // 55: dona.v1.TargetingRule
-	(*SetFlagRequest)(nil),               // 56: dona.v1.SetFlagRequest
-	(*FlagInfo)(nil),                     // 57: dona.v1.FlagInfo
-	(*StatsBatch)(nil),                   // 58: dona.v1.StatsBatch
-	(*CallAccount)(nil),                  // 59: dona.v1.CallAccount
-	(*RouteWatch)(nil),                   // 60: dona.v1.RouteWatch
-	(*RouteTest)(nil),                    // 61: dona.v1.RouteTest
-	(*RehearsalSettings)(nil),            // 62: dona.v1.RehearsalSettings
-	(*BakeSettings)(nil),                 // 63: dona.v1.BakeSettings
-	(*RehearsalReport)(nil),              // 64: dona.v1.RehearsalReport
-	(*Page)(nil),                         // 65: dona.v1.Page
-	(*RouteOpinions)(nil),                // 66: dona.v1.RouteOpinions
-	(*RoutingProblems)(nil),              // 67: dona.v1.RoutingProblems
-	(*CertificateProblem)(nil),           // 68: dona.v1.CertificateProblem
-	(*FlagUse)(nil),                      // 69: dona.v1.FlagUse
-	(*OpenCalls)(nil),                    // 70: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 71: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 72: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 73: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 74: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 75: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 76: dona.v1.StartRolloutRequest
-	(*ExploreLogin)(nil),                 // 77: dona.v1.ExploreLogin
-	(*RolloutStep)(nil),                  // 78: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 79: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 80: dona.v1.ControlRolloutRequest
-	(*Alert)(nil),                        // 81: dona.v1.Alert
-	(*RolloutStatus)(nil),                // 82: dona.v1.RolloutStatus
-	(*ReleaseSummary)(nil),               // 83: dona.v1.ReleaseSummary
-	(*BakeStatus)(nil),                   // 84: dona.v1.BakeStatus
-	(*AfterPromotionStatus)(nil),         // 85: dona.v1.AfterPromotionStatus
-	(*AnalysisResult)(nil),               // 86: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 87: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 88: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 89: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 90: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 91: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 92: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 93: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 94: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 95: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 96: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 97: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 98: dona.v1.StatusReply
-	(*ConnectionStatus)(nil),             // 99: dona.v1.ConnectionStatus
-	(*PrimarySwitch)(nil),                // 100: dona.v1.PrimarySwitch
-	(*UnfencedEndpoint)(nil),             // 101: dona.v1.UnfencedEndpoint
-	(*PlaintextCaller)(nil),              // 102: dona.v1.PlaintextCaller
-	(*Primary)(nil),                      // 103: dona.v1.Primary
-	(*ServiceHealth)(nil),                // 104: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 105: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 106: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 107: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 108: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 109: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 110: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 111: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 112: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 113: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 114: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 115: dona.v1.IngressRules
-	(*SharedService)(nil),                // 116: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 117: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 118: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 119: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 120: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 121: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 122: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 123: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 124: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 125: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 126: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 127: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 128: dona.v1.Comparison
-	(*SuspectedRoute)(nil),               // 129: dona.v1.SuspectedRoute
-	(*FailedRoute)(nil),                  // 130: dona.v1.FailedRoute
-	(*ComparedTraffic)(nil),              // 131: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 132: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 133: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 134: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 135: dona.v1.CallSample
-	(*ShapeChange)(nil),                  // 136: dona.v1.ShapeChange
-	(*ShapeObservation)(nil),             // 137: dona.v1.ShapeObservation
-	(*TestResults)(nil),                  // 138: dona.v1.TestResults
-	(*TestRun)(nil),                      // 139: dona.v1.TestRun
-	(*TestCase)(nil),                     // 140: dona.v1.TestCase
-	(*TestSummary)(nil),                  // 141: dona.v1.TestSummary
-	nil,                                  // 142: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 143: dona.v1.Boundaries.ByRegionEntry
-	(*TrafficSplit_Boundary)(nil),        // 144: dona.v1.TrafficSplit.Boundary
-	(*ReleaseSummary_Evidence)(nil),      // 145: dona.v1.ReleaseSummary.Evidence
-	(*ReleaseSummary_Action)(nil),        // 146: dona.v1.ReleaseSummary.Action
-	nil,                                  // 147: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 148: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 149: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 150: dona.v1.Release.ConfigEntry
-	nil,                                  // 151: dona.v1.StatusReply.VariantImagesEntry
-	nil,                                  // 152: dona.v1.ConnectionStatus.ExposedAddressesEntry
-	(*PrimaryAssignment)(nil),            // 153: dona.v1.PrimaryAssignment
-	(*Plan)(nil),                         // 154: dona.v1.Plan
-	(*fieldmaskpb.FieldMask)(nil),        // 155: google.protobuf.FieldMask
-	(*structpb.Struct)(nil),              // 156: google.protobuf.Struct
+	(*OwnCertificate)(nil),               // 31: dona.v1.OwnCertificate
+	(*ErrorCounts)(nil),                  // 32: dona.v1.ErrorCounts
+	(*UncaughtError)(nil),                // 33: dona.v1.UncaughtError
+	(*GetDrainStatusRequest)(nil),        // 34: dona.v1.GetDrainStatusRequest
+	(*DrainStatus)(nil),                  // 35: dona.v1.DrainStatus
+	(*RegisterAck)(nil),                  // 36: dona.v1.RegisterAck
+	(*WatchConfigRequest)(nil),           // 37: dona.v1.WatchConfigRequest
+	(*ConfigSnapshot)(nil),               // 38: dona.v1.ConfigSnapshot
+	(*ConnectionRules)(nil),              // 39: dona.v1.ConnectionRules
+	(*Boundaries)(nil),                   // 40: dona.v1.Boundaries
+	(*PreviewTarget)(nil),                // 41: dona.v1.PreviewTarget
+	(*LastResort)(nil),                   // 42: dona.v1.LastResort
+	(*LastResortEndpoint)(nil),           // 43: dona.v1.LastResortEndpoint
+	(*Endpoint)(nil),                     // 44: dona.v1.Endpoint
+	(*VariantWeight)(nil),                // 45: dona.v1.VariantWeight
+	(*Route)(nil),                        // 46: dona.v1.Route
+	(*SetWeightsRequest)(nil),            // 47: dona.v1.SetWeightsRequest
+	(*VariantShare)(nil),                 // 48: dona.v1.VariantShare
+	(*TrafficSplit)(nil),                 // 49: dona.v1.TrafficSplit
+	(*ResidencyPolicy)(nil),              // 50: dona.v1.ResidencyPolicy
+	(*FlagRule)(nil),                     // 51: dona.v1.FlagRule
+	(*FlagValue)(nil),                    // 52: dona.v1.FlagValue
+	(*Condition)(nil),                    // 53: dona.v1.Condition
+	(*Bucketing)(nil),                    // 54: dona.v1.Bucketing
+	(*SplitShare)(nil),                   // 55: dona.v1.SplitShare
+	(*TargetingRule)(nil),                // 56: dona.v1.TargetingRule
+	(*SetFlagRequest)(nil),               // 57: dona.v1.SetFlagRequest
+	(*FlagInfo)(nil),                     // 58: dona.v1.FlagInfo
+	(*StatsBatch)(nil),                   // 59: dona.v1.StatsBatch
+	(*CallAccount)(nil),                  // 60: dona.v1.CallAccount
+	(*RouteWatch)(nil),                   // 61: dona.v1.RouteWatch
+	(*RouteTest)(nil),                    // 62: dona.v1.RouteTest
+	(*RehearsalSettings)(nil),            // 63: dona.v1.RehearsalSettings
+	(*BakeSettings)(nil),                 // 64: dona.v1.BakeSettings
+	(*RehearsalReport)(nil),              // 65: dona.v1.RehearsalReport
+	(*Page)(nil),                         // 66: dona.v1.Page
+	(*RouteOpinions)(nil),                // 67: dona.v1.RouteOpinions
+	(*RoutingProblems)(nil),              // 68: dona.v1.RoutingProblems
+	(*CertificateProblem)(nil),           // 69: dona.v1.CertificateProblem
+	(*FlagUse)(nil),                      // 70: dona.v1.FlagUse
+	(*OpenCalls)(nil),                    // 71: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 72: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 73: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 74: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 75: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 76: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 77: dona.v1.StartRolloutRequest
+	(*ExploreLogin)(nil),                 // 78: dona.v1.ExploreLogin
+	(*RolloutStep)(nil),                  // 79: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 80: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 81: dona.v1.ControlRolloutRequest
+	(*Alert)(nil),                        // 82: dona.v1.Alert
+	(*RolloutStatus)(nil),                // 83: dona.v1.RolloutStatus
+	(*ReleaseSummary)(nil),               // 84: dona.v1.ReleaseSummary
+	(*BakeStatus)(nil),                   // 85: dona.v1.BakeStatus
+	(*AfterPromotionStatus)(nil),         // 86: dona.v1.AfterPromotionStatus
+	(*AnalysisResult)(nil),               // 87: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 88: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 89: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 90: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 91: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 92: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 93: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 94: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 95: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 96: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 97: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 98: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 99: dona.v1.StatusReply
+	(*ConnectionStatus)(nil),             // 100: dona.v1.ConnectionStatus
+	(*PrimarySwitch)(nil),                // 101: dona.v1.PrimarySwitch
+	(*UnfencedEndpoint)(nil),             // 102: dona.v1.UnfencedEndpoint
+	(*PlaintextCaller)(nil),              // 103: dona.v1.PlaintextCaller
+	(*Primary)(nil),                      // 104: dona.v1.Primary
+	(*ServiceHealth)(nil),                // 105: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 106: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 107: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 108: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 109: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 110: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 111: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 112: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 113: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 114: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 115: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 116: dona.v1.IngressRules
+	(*SharedService)(nil),                // 117: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 118: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 119: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 120: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 121: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 122: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 123: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 124: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 125: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 126: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 127: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 128: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 129: dona.v1.Comparison
+	(*SuspectedRoute)(nil),               // 130: dona.v1.SuspectedRoute
+	(*FailedRoute)(nil),                  // 131: dona.v1.FailedRoute
+	(*ComparedTraffic)(nil),              // 132: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 133: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 134: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 135: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 136: dona.v1.CallSample
+	(*ShapeChange)(nil),                  // 137: dona.v1.ShapeChange
+	(*ShapeObservation)(nil),             // 138: dona.v1.ShapeObservation
+	(*TestResults)(nil),                  // 139: dona.v1.TestResults
+	(*TestRun)(nil),                      // 140: dona.v1.TestRun
+	(*TestCase)(nil),                     // 141: dona.v1.TestCase
+	(*TestSummary)(nil),                  // 142: dona.v1.TestSummary
+	nil,                                  // 143: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 144: dona.v1.Boundaries.ByRegionEntry
+	(*TrafficSplit_Boundary)(nil),        // 145: dona.v1.TrafficSplit.Boundary
+	(*ReleaseSummary_Evidence)(nil),      // 146: dona.v1.ReleaseSummary.Evidence
+	(*ReleaseSummary_Action)(nil),        // 147: dona.v1.ReleaseSummary.Action
+	nil,                                  // 148: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 149: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 150: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 151: dona.v1.Release.ConfigEntry
+	nil,                                  // 152: dona.v1.StatusReply.VariantImagesEntry
+	nil,                                  // 153: dona.v1.ConnectionStatus.ExposedAddressesEntry
+	(*PrimaryAssignment)(nil),            // 154: dona.v1.PrimaryAssignment
+	(*Plan)(nil),                         // 155: dona.v1.Plan
+	(*fieldmaskpb.FieldMask)(nil),        // 156: google.protobuf.FieldMask
+	(*structpb.Struct)(nil),              // 157: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	142, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
-	31,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
-	153, // 2: dona.v1.EndpointHeartbeat.applied_primaries:type_name -> dona.v1.PrimaryAssignment
-	32,  // 3: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
-	43,  // 4: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	44,  // 5: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	50,  // 6: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	49,  // 7: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	154, // 8: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
-	5,   // 9: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
-	6,   // 10: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	41,  // 11: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	62,  // 12: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
-	40,  // 13: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
-	60,  // 14: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
-	39,  // 15: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
-	38,  // 16: dona.v1.ConfigSnapshot.connection:type_name -> dona.v1.ConnectionRules
-	143, // 17: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
-	42,  // 18: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
-	44,  // 19: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
-	43,  // 20: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	7,   // 21: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
-	45,  // 22: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
-	47,  // 23: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	47,  // 24: dona.v1.TrafficSplit.shares:type_name -> dona.v1.VariantShare
-	144, // 25: dona.v1.TrafficSplit.boundaries:type_name -> dona.v1.TrafficSplit.Boundary
-	55,  // 26: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
-	0,   // 27: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	51,  // 28: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	52,  // 29: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
-	8,   // 30: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	53,  // 31: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
-	9,   // 32: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	52,  // 33: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	54,  // 34: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	53,  // 35: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	50,  // 36: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	57,  // 37: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	71,  // 38: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	72,  // 39: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	73,  // 40: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	74,  // 41: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	71,  // 42: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	70,  // 43: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	69,  // 44: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	67,  // 45: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
-	64,  // 46: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
-	59,  // 47: dona.v1.StatsBatch.account:type_name -> dona.v1.CallAccount
-	10,  // 48: dona.v1.CallAccount.state:type_name -> dona.v1.CallAccount.State
-	61,  // 49: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
-	63,  // 50: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
-	65,  // 51: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
-	66,  // 52: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
-	66,  // 53: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
-	68,  // 54: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	135, // 55: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
-	1,   // 56: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	11,  // 57: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	79,  // 58: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	78,  // 59: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	45,  // 60: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	77,  // 61: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
-	155, // 62: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
-	156, // 63: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	12,  // 64: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
-	13,  // 65: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	15,  // 66: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
-	14,  // 67: dona.v1.Alert.remedy:type_name -> dona.v1.Alert.Remedy
-	17,  // 68: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	86,  // 69: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	78,  // 70: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	84,  // 71: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
-	85,  // 72: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
-	83,  // 73: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
-	16,  // 74: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
-	81,  // 75: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
-	81,  // 76: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
-	141, // 77: dona.v1.RolloutStatus.tests:type_name -> dona.v1.TestSummary
-	18,  // 78: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
-	145, // 79: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
-	146, // 80: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
-	20,  // 81: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
-	2,   // 82: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	21,  // 83: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
-	147, // 84: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	148, // 85: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	149, // 86: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	150, // 87: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	22,  // 88: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	76,  // 89: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	22,  // 90: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	23,  // 91: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	49,  // 92: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	156, // 93: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	156, // 94: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	37,  // 95: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	82,  // 96: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	87,  // 97: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	93,  // 98: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	112, // 99: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	113, // 100: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	116, // 101: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	111, // 102: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	110, // 103: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	108, // 104: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	151, // 105: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	43,  // 106: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	104, // 107: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	99,  // 108: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
-	48,  // 109: dona.v1.StatusReply.traffic:type_name -> dona.v1.TrafficSplit
-	102, // 110: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
-	43,  // 111: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
-	152, // 112: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
-	103, // 113: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
-	100, // 114: dona.v1.ConnectionStatus.last_switch:type_name -> dona.v1.PrimarySwitch
-	101, // 115: dona.v1.PrimarySwitch.unfenced:type_name -> dona.v1.UnfencedEndpoint
-	24,  // 116: dona.v1.Primary.state:type_name -> dona.v1.Primary.State
-	43,  // 117: dona.v1.Primary.endpoint:type_name -> dona.v1.Endpoint
-	105, // 118: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	106, // 119: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	107, // 120: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	109, // 121: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	25,  // 122: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	49,  // 123: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	156, // 124: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	156, // 125: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 126: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	74,  // 127: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	113, // 128: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	89,  // 129: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	91,  // 130: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	126, // 131: dona.v1.AttestationRequest.more:type_name -> dona.v1.AttestationRequest
-	127, // 132: dona.v1.AttestationReply.more:type_name -> dona.v1.AttestationReply
-	131, // 133: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	131, // 134: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	131, // 135: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	131, // 136: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	131, // 137: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	131, // 138: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	131, // 139: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	66,  // 140: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	130, // 141: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	129, // 142: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
-	32,  // 143: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
-	131, // 144: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
-	136, // 145: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
-	4,   // 146: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	133, // 147: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	133, // 148: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	132, // 149: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	133, // 150: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	133, // 151: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	134, // 152: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	4,   // 153: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	3,   // 154: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
-	137, // 155: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
-	136, // 156: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
-	26,  // 157: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
-	139, // 158: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
-	140, // 159: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
-	27,  // 160: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
-	28,  // 161: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
-	47,  // 162: dona.v1.TrafficSplit.Boundary.shares:type_name -> dona.v1.VariantShare
-	19,  // 163: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
-	30,  // 164: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	36,  // 165: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	58,  // 166: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	114, // 167: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	33,  // 168: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	56,  // 169: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	76,  // 170: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	80,  // 171: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	46,  // 172: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	88,  // 173: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	90,  // 174: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	92,  // 175: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	94,  // 176: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	95,  // 177: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	96,  // 178: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	97,  // 179: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	97,  // 180: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	124, // 181: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	117, // 182: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	119, // 183: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	121, // 184: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	122, // 185: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	123, // 186: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	126, // 187: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	35,  // 188: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	37,  // 189: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	75,  // 190: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	115, // 191: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	34,  // 192: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	29,  // 193: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	29,  // 194: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	82,  // 195: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	29,  // 196: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	89,  // 197: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	91,  // 198: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	93,  // 199: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	29,  // 200: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	29,  // 201: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	29,  // 202: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	98,  // 203: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	98,  // 204: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	125, // 205: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	118, // 206: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	120, // 207: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	29,  // 208: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	29,  // 209: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	29,  // 210: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	127, // 211: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	188, // [188:212] is the sub-list for method output_type
-	164, // [164:188] is the sub-list for method input_type
-	164, // [164:164] is the sub-list for extension type_name
-	164, // [164:164] is the sub-list for extension extendee
-	0,   // [0:164] is the sub-list for field type_name
+	143, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	32,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
+	154, // 2: dona.v1.EndpointHeartbeat.applied_primaries:type_name -> dona.v1.PrimaryAssignment
+	31,  // 3: dona.v1.EndpointHeartbeat.certificate:type_name -> dona.v1.OwnCertificate
+	33,  // 4: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
+	44,  // 5: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	45,  // 6: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	51,  // 7: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	50,  // 8: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	155, // 9: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	5,   // 10: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
+	6,   // 11: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
+	42,  // 12: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
+	63,  // 13: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
+	41,  // 14: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
+	61,  // 15: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
+	40,  // 16: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
+	39,  // 17: dona.v1.ConfigSnapshot.connection:type_name -> dona.v1.ConnectionRules
+	144, // 18: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
+	43,  // 19: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	45,  // 20: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	44,  // 21: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	7,   // 22: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
+	46,  // 23: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
+	48,  // 24: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	48,  // 25: dona.v1.TrafficSplit.shares:type_name -> dona.v1.VariantShare
+	145, // 26: dona.v1.TrafficSplit.boundaries:type_name -> dona.v1.TrafficSplit.Boundary
+	56,  // 27: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	0,   // 28: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
+	52,  // 29: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	53,  // 30: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	8,   // 31: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
+	54,  // 32: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	9,   // 33: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
+	53,  // 34: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	55,  // 35: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	54,  // 36: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	51,  // 37: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	58,  // 38: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
+	72,  // 39: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	73,  // 40: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	74,  // 41: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	75,  // 42: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	72,  // 43: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	71,  // 44: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	70,  // 45: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	68,  // 46: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	65,  // 47: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
+	60,  // 48: dona.v1.StatsBatch.account:type_name -> dona.v1.CallAccount
+	10,  // 49: dona.v1.CallAccount.state:type_name -> dona.v1.CallAccount.State
+	62,  // 50: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
+	64,  // 51: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
+	66,  // 52: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
+	67,  // 53: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
+	67,  // 54: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
+	69,  // 55: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
+	136, // 56: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	1,   // 57: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	11,  // 58: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	80,  // 59: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	79,  // 60: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	46,  // 61: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	78,  // 62: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
+	156, // 63: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
+	157, // 64: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	12,  // 65: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	13,  // 66: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	15,  // 67: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
+	14,  // 68: dona.v1.Alert.remedy:type_name -> dona.v1.Alert.Remedy
+	17,  // 69: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	87,  // 70: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	79,  // 71: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	85,  // 72: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
+	86,  // 73: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
+	84,  // 74: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
+	16,  // 75: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
+	82,  // 76: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
+	82,  // 77: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
+	142, // 78: dona.v1.RolloutStatus.tests:type_name -> dona.v1.TestSummary
+	18,  // 79: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
+	146, // 80: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
+	147, // 81: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
+	20,  // 82: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
+	2,   // 83: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	21,  // 84: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
+	148, // 85: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	149, // 86: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	150, // 87: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	151, // 88: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	22,  // 89: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	77,  // 90: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	22,  // 91: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	23,  // 92: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	50,  // 93: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	157, // 94: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	157, // 95: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	38,  // 96: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	83,  // 97: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	88,  // 98: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	94,  // 99: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	113, // 100: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	114, // 101: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	117, // 102: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	112, // 103: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	111, // 104: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	109, // 105: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	152, // 106: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	44,  // 107: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	105, // 108: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	100, // 109: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
+	49,  // 110: dona.v1.StatusReply.traffic:type_name -> dona.v1.TrafficSplit
+	103, // 111: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
+	44,  // 112: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
+	153, // 113: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
+	104, // 114: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
+	101, // 115: dona.v1.ConnectionStatus.last_switch:type_name -> dona.v1.PrimarySwitch
+	102, // 116: dona.v1.PrimarySwitch.unfenced:type_name -> dona.v1.UnfencedEndpoint
+	24,  // 117: dona.v1.Primary.state:type_name -> dona.v1.Primary.State
+	44,  // 118: dona.v1.Primary.endpoint:type_name -> dona.v1.Endpoint
+	106, // 119: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	107, // 120: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	108, // 121: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	110, // 122: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	25,  // 123: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	50,  // 124: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	157, // 125: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	157, // 126: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 127: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	75,  // 128: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	114, // 129: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	90,  // 130: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	92,  // 131: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	127, // 132: dona.v1.AttestationRequest.more:type_name -> dona.v1.AttestationRequest
+	128, // 133: dona.v1.AttestationReply.more:type_name -> dona.v1.AttestationReply
+	132, // 134: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	132, // 135: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	132, // 136: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	132, // 137: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	132, // 138: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	132, // 139: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	132, // 140: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	67,  // 141: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	131, // 142: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	130, // 143: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	33,  // 144: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
+	132, // 145: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
+	137, // 146: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
+	4,   // 147: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	134, // 148: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	134, // 149: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	133, // 150: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	134, // 151: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	134, // 152: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	135, // 153: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	4,   // 154: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	3,   // 155: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
+	138, // 156: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
+	137, // 157: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
+	26,  // 158: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
+	140, // 159: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
+	141, // 160: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
+	27,  // 161: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
+	28,  // 162: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
+	48,  // 163: dona.v1.TrafficSplit.Boundary.shares:type_name -> dona.v1.VariantShare
+	19,  // 164: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
+	30,  // 165: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	37,  // 166: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	59,  // 167: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	115, // 168: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	34,  // 169: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	57,  // 170: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	77,  // 171: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	81,  // 172: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	47,  // 173: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	89,  // 174: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	91,  // 175: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	93,  // 176: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	95,  // 177: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	96,  // 178: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	97,  // 179: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	98,  // 180: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	98,  // 181: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	125, // 182: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	118, // 183: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	120, // 184: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	122, // 185: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	123, // 186: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	124, // 187: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	127, // 188: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	36,  // 189: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	38,  // 190: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	76,  // 191: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	116, // 192: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	35,  // 193: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	29,  // 194: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	29,  // 195: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	83,  // 196: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	29,  // 197: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	90,  // 198: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	92,  // 199: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	94,  // 200: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	29,  // 201: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	29,  // 202: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	29,  // 203: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	99,  // 204: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	99,  // 205: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	126, // 206: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	119, // 207: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	121, // 208: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	29,  // 209: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	29,  // 210: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	29,  // 211: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	128, // 212: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	189, // [189:213] is the sub-list for method output_type
+	165, // [165:189] is the sub-list for method input_type
+	165, // [165:165] is the sub-list for extension type_name
+	165, // [165:165] is the sub-list for extension extendee
+	0,   // [0:165] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -14924,24 +15003,24 @@ func file_dona_v1_control_proto_init() {
 	file_dona_v1_plan_proto_init()
 	file_dona_v1_sharing_proto_init()
 	file_dona_v1_control_proto_msgTypes[1].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[23].OneofWrappers = []any{
+	file_dona_v1_control_proto_msgTypes[24].OneofWrappers = []any{
 		(*Condition_Attribute)(nil),
 		(*Condition_Segment)(nil),
 		(*Condition_Flag)(nil),
 		(*Condition_BasisPoints)(nil),
 	}
-	file_dona_v1_control_proto_msgTypes[29].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[47].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[63].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[67].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[81].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[30].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[48].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[64].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[68].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[82].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
 			NumEnums:      29,
-			NumMessages:   124,
+			NumMessages:   125,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -235,8 +235,12 @@ type CallerList struct {
 	// The requests of the service's health check, which has no identity.
 	HealthRequests []*HealthRequest `protobuf:"bytes,6,rep,name=health_requests,json=healthRequests,proto3" json:"health_requests,omitempty"`
 	Tcp            *TcpRoles        `protobuf:"bytes,7,opt,name=tcp,proto3" json:"tcp,omitempty"` // set if the request has tcp
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The certificates of the consumers' silent endpoints that have expired or soon will. While this
+	// list is current, the server accepts them after their expiry, unless they are revoked. Each is the
+	// first 16 bytes of the SHA-256 of the SPIFFE ID, a zero byte and the serial number.
+	SilentCertificates [][]byte `protobuf:"bytes,8,rep,name=silent_certificates,json=silentCertificates,proto3" json:"silent_certificates,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *CallerList) Reset() {
@@ -314,6 +318,13 @@ func (x *CallerList) GetHealthRequests() []*HealthRequest {
 func (x *CallerList) GetTcp() *TcpRoles {
 	if x != nil {
 		return x.Tcp
+	}
+	return nil
+}
+
+func (x *CallerList) GetSilentCertificates() [][]byte {
+	if x != nil {
+		return x.SilentCertificates
 	}
 	return nil
 }
@@ -609,7 +620,7 @@ const file_dona_v1_sharing_proto_rawDesc = "" +
 	"\x14ChangeConsumersReply\"A\n" +
 	"\x13WatchCallersRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x10\n" +
-	"\x03tcp\x18\x02 \x01(\bR\x03tcp\"\x89\x03\n" +
+	"\x03tcp\x18\x02 \x01(\bR\x03tcp\"\xba\x03\n" +
 	"\n" +
 	"CallerList\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
@@ -618,7 +629,8 @@ const file_dona_v1_sharing_proto_rawDesc = "" +
 	"\x05stale\x18\x04 \x01(\bR\x05stale\x12;\n" +
 	"\tplaintext\x18\x05 \x01(\x0e2\x1d.dona.v1.CallerList.PlaintextR\tplaintext\x12?\n" +
 	"\x0fhealth_requests\x18\x06 \x03(\v2\x16.dona.v1.HealthRequestR\x0ehealthRequests\x12#\n" +
-	"\x03tcp\x18\a \x01(\v2\x11.dona.v1.TcpRolesR\x03tcp\"V\n" +
+	"\x03tcp\x18\a \x01(\v2\x11.dona.v1.TcpRolesR\x03tcp\x12/\n" +
+	"\x13silent_certificates\x18\b \x03(\fR\x12silentCertificates\"V\n" +
 	"\tPlaintext\x12\x19\n" +
 	"\x15PLAINTEXT_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11PLAINTEXT_ALLOWED\x10\x01\x12\x17\n" +

@@ -128,7 +128,7 @@ func (x VariantRecord_Stage) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use VariantRecord_Stage.Descriptor instead.
 func (VariantRecord_Stage) EnumDescriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{26, 0}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{27, 0}
 }
 
 // svc/<service>/head. Rewritten by every commit that changes what shapes the
@@ -722,13 +722,14 @@ type EndpointState struct {
 	Failure      string                 `protobuf:"bytes,13,opt,name=failure,proto3" json:"failure,omitempty"`                      // why it has failed or, if it only drains, why it is not healthy yet
 	Misplaced    bool                   `protobuf:"varint,14,opt,name=misplaced,proto3" json:"misplaced,omitempty"`                 // its address lies only in other regions' networks, so the head does not count it as live
 	// Snapshots with a higher version have this registration. If it is absent, it is estimated.
-	AfterVersion    *uint64 `protobuf:"varint,15,opt,name=after_version,json=afterVersion,proto3,oneof" json:"after_version,omitempty"`
-	Tcp             bool    `protobuf:"varint,16,opt,name=tcp,proto3" json:"tcp,omitempty"`
-	ExposedAddress  string  `protobuf:"bytes,17,opt,name=exposed_address,json=exposedAddress,proto3" json:"exposed_address,omitempty"` // where the application is reachable without mTLS
-	LacksMtls       bool    `protobuf:"varint,18,opt,name=lacks_mtls,json=lacksMtls,proto3" json:"lacks_mtls,omitempty"`               // its service forbids plaintext, so the head does not count it as live
-	HasTests        bool    `protobuf:"varint,19,opt,name=has_tests,json=hasTests,proto3" json:"has_tests,omitempty"`
-	Replica         bool    `protobuf:"varint,20,opt,name=replica,proto3" json:"replica,omitempty"`
-	EnforcesPrimary bool    `protobuf:"varint,21,opt,name=enforces_primary,json=enforcesPrimary,proto3" json:"enforces_primary,omitempty"` // its mTLS port refuses sessions unless it is a primary
+	AfterVersion    *uint64              `protobuf:"varint,15,opt,name=after_version,json=afterVersion,proto3,oneof" json:"after_version,omitempty"`
+	Tcp             bool                 `protobuf:"varint,16,opt,name=tcp,proto3" json:"tcp,omitempty"`
+	ExposedAddress  string               `protobuf:"bytes,17,opt,name=exposed_address,json=exposedAddress,proto3" json:"exposed_address,omitempty"` // where the application is reachable without mTLS
+	LacksMtls       bool                 `protobuf:"varint,18,opt,name=lacks_mtls,json=lacksMtls,proto3" json:"lacks_mtls,omitempty"`               // its service forbids plaintext, so the head does not count it as live
+	HasTests        bool                 `protobuf:"varint,19,opt,name=has_tests,json=hasTests,proto3" json:"has_tests,omitempty"`
+	Replica         bool                 `protobuf:"varint,20,opt,name=replica,proto3" json:"replica,omitempty"`
+	EnforcesPrimary bool                 `protobuf:"varint,21,opt,name=enforces_primary,json=enforcesPrimary,proto3" json:"enforces_primary,omitempty"` // its mTLS port refuses sessions unless it is a primary
+	Certificate     *EndpointCertificate `protobuf:"bytes,22,opt,name=certificate,proto3" json:"certificate,omitempty"`                                 // absent unless it has reported one
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -908,6 +909,13 @@ func (x *EndpointState) GetEnforcesPrimary() bool {
 		return x.EnforcesPrimary
 	}
 	return false
+}
+
+func (x *EndpointState) GetCertificate() *EndpointCertificate {
+	if x != nil {
+		return x.Certificate
+	}
+	return nil
 }
 
 // shared/<service>/connections: absent until a service has mTLS, TCP or a plaintext setting.
@@ -1388,10 +1396,13 @@ func (x *PlaintextCallers) GetFullMs() int64 {
 
 // svc/<service>/lastresort. Best-effort.
 type LastResortState struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Silent        []*SilentEndpoint      `protobuf:"bytes,1,rep,name=silent,proto3" json:"silent,omitempty"`                                                                                                // oldest first
-	UsedMs        int64                  `protobuf:"varint,2,opt,name=used_ms,json=usedMs,proto3" json:"used_ms,omitempty"`                                                                                 // store clock, when a caller last reported a last-resort call
-	ServedMs      map[string]int64       `protobuf:"bytes,3,rep,name=served_ms,json=servedMs,proto3" json:"served_ms,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by variant: store clock, of a recent last-resort call that succeeded
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Silent   []*SilentEndpoint      `protobuf:"bytes,1,rep,name=silent,proto3" json:"silent,omitempty"`                                                                                                // oldest first
+	UsedMs   int64                  `protobuf:"varint,2,opt,name=used_ms,json=usedMs,proto3" json:"used_ms,omitempty"`                                                                                 // store clock, when a caller last reported a last-resort call
+	ServedMs map[string]int64       `protobuf:"bytes,3,rep,name=served_ms,json=servedMs,proto3" json:"served_ms,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by variant: store clock, of a recent last-resort call that succeeded
+	// Those of the endpoints that fell silent, oldest first. They outlast the entries above, because
+	// an endpoint that nobody calls may still call others.
+	Certificates  []*EndpointCertificate `protobuf:"bytes,4,rep,name=certificates,proto3" json:"certificates,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1447,22 +1458,91 @@ func (x *LastResortState) GetServedMs() map[string]int64 {
 	return nil
 }
 
-// An endpoint whose lease ended without a deregistration. Times are by the store's clock.
-type SilentEndpoint struct {
+func (x *LastResortState) GetCertificates() []*EndpointCertificate {
+	if x != nil {
+		return x.Certificates
+	}
+	return nil
+}
+
+// The certificate that an endpoint presents to other services.
+type EndpointCertificate struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Endpoint      *v1.Endpoint           `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
-	Identity      string                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"` // see Lease.identity
-	RegisteredMs  int64                  `protobuf:"varint,3,opt,name=registered_ms,json=registeredMs,proto3" json:"registered_ms,omitempty"`
-	SinceMs       int64                  `protobuf:"varint,4,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`    // when its lease ended
-	ServedMs      int64                  `protobuf:"varint,5,opt,name=served_ms,json=servedMs,proto3" json:"served_ms,omitempty"` // since_ms, or the time of a later successful call
-	Replica       bool                   `protobuf:"varint,6,opt,name=replica,proto3" json:"replica,omitempty"`
+	EndpointId    string                 `protobuf:"bytes,1,opt,name=endpoint_id,json=endpointId,proto3" json:"endpoint_id,omitempty"`
+	Fingerprint   []byte                 `protobuf:"bytes,2,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"` // see dona.v1.CallerList.silent_certificates
+	ExpiresMs     int64                  `protobuf:"varint,3,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
+func (x *EndpointCertificate) Reset() {
+	*x = EndpointCertificate{}
+	mi := &file_state_v1_service_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndpointCertificate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndpointCertificate) ProtoMessage() {}
+
+func (x *EndpointCertificate) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndpointCertificate.ProtoReflect.Descriptor instead.
+func (*EndpointCertificate) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *EndpointCertificate) GetEndpointId() string {
+	if x != nil {
+		return x.EndpointId
+	}
+	return ""
+}
+
+func (x *EndpointCertificate) GetFingerprint() []byte {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return nil
+}
+
+func (x *EndpointCertificate) GetExpiresMs() int64 {
+	if x != nil {
+		return x.ExpiresMs
+	}
+	return 0
+}
+
+// An endpoint whose lease ended without a deregistration. Times are by the store's clock.
+type SilentEndpoint struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Endpoint       *v1.Endpoint           `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
+	Identity       string                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"` // see Lease.identity
+	RegisteredMs   int64                  `protobuf:"varint,3,opt,name=registered_ms,json=registeredMs,proto3" json:"registered_ms,omitempty"`
+	SinceMs        int64                  `protobuf:"varint,4,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`    // when its lease ended
+	ServedMs       int64                  `protobuf:"varint,5,opt,name=served_ms,json=servedMs,proto3" json:"served_ms,omitempty"` // since_ms, or the time of a later successful call
+	Replica        bool                   `protobuf:"varint,6,opt,name=replica,proto3" json:"replica,omitempty"`
+	FailingSinceMs int64                  `protobuf:"varint,7,opt,name=failing_since_ms,json=failingSinceMs,proto3" json:"failing_since_ms,omitempty"` // of the first failed call after the last successful one; 0 = none
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
 func (x *SilentEndpoint) Reset() {
 	*x = SilentEndpoint{}
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1474,7 +1554,7 @@ func (x *SilentEndpoint) String() string {
 func (*SilentEndpoint) ProtoMessage() {}
 
 func (x *SilentEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1487,7 +1567,7 @@ func (x *SilentEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SilentEndpoint.ProtoReflect.Descriptor instead.
 func (*SilentEndpoint) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SilentEndpoint) GetEndpoint() *v1.Endpoint {
@@ -1532,6 +1612,13 @@ func (x *SilentEndpoint) GetReplica() bool {
 	return false
 }
 
+func (x *SilentEndpoint) GetFailingSinceMs() int64 {
+	if x != nil {
+		return x.FailingSinceMs
+	}
+	return 0
+}
+
 // address/<SHA-256 of host:port>: the endpoint that last registered an address, for as
 // long as it is registered or silent. Best-effort.
 type AddressOwner struct {
@@ -1544,7 +1631,7 @@ type AddressOwner struct {
 
 func (x *AddressOwner) Reset() {
 	*x = AddressOwner{}
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1556,7 +1643,7 @@ func (x *AddressOwner) String() string {
 func (*AddressOwner) ProtoMessage() {}
 
 func (x *AddressOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1569,7 +1656,7 @@ func (x *AddressOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressOwner.ProtoReflect.Descriptor instead.
 func (*AddressOwner) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *AddressOwner) GetService() string {
@@ -1599,7 +1686,7 @@ type SyncSource struct {
 
 func (x *SyncSource) Reset() {
 	*x = SyncSource{}
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1611,7 +1698,7 @@ func (x *SyncSource) String() string {
 func (*SyncSource) ProtoMessage() {}
 
 func (x *SyncSource) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1624,7 +1711,7 @@ func (x *SyncSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncSource.ProtoReflect.Descriptor instead.
 func (*SyncSource) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SyncSource) GetSyncId() uint64 {
@@ -1667,7 +1754,7 @@ type Crashes struct {
 
 func (x *Crashes) Reset() {
 	*x = Crashes{}
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1679,7 +1766,7 @@ func (x *Crashes) String() string {
 func (*Crashes) ProtoMessage() {}
 
 func (x *Crashes) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1692,7 +1779,7 @@ func (x *Crashes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crashes.ProtoReflect.Descriptor instead.
 func (*Crashes) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Crashes) GetCrashes() []*Crash {
@@ -1729,7 +1816,7 @@ type Crash struct {
 
 func (x *Crash) Reset() {
 	*x = Crash{}
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1741,7 +1828,7 @@ func (x *Crash) String() string {
 func (*Crash) ProtoMessage() {}
 
 func (x *Crash) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1754,7 +1841,7 @@ func (x *Crash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crash.ProtoReflect.Descriptor instead.
 func (*Crash) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Crash) GetEndpointId() string {
@@ -1813,7 +1900,7 @@ type VariantHistory struct {
 
 func (x *VariantHistory) Reset() {
 	*x = VariantHistory{}
-	mi := &file_state_v1_service_proto_msgTypes[21]
+	mi := &file_state_v1_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1825,7 +1912,7 @@ func (x *VariantHistory) String() string {
 func (*VariantHistory) ProtoMessage() {}
 
 func (x *VariantHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[21]
+	mi := &file_state_v1_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1838,7 +1925,7 @@ func (x *VariantHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantHistory.ProtoReflect.Descriptor instead.
 func (*VariantHistory) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{21}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *VariantHistory) GetVariants() []*VariantRecord {
@@ -1930,7 +2017,7 @@ type RecordedPromotion struct {
 
 func (x *RecordedPromotion) Reset() {
 	*x = RecordedPromotion{}
-	mi := &file_state_v1_service_proto_msgTypes[22]
+	mi := &file_state_v1_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1942,7 +2029,7 @@ func (x *RecordedPromotion) String() string {
 func (*RecordedPromotion) ProtoMessage() {}
 
 func (x *RecordedPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[22]
+	mi := &file_state_v1_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1955,7 +2042,7 @@ func (x *RecordedPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedPromotion.ProtoReflect.Descriptor instead.
 func (*RecordedPromotion) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{22}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RecordedPromotion) GetRolloutId() string {
@@ -1996,7 +2083,7 @@ type PromotionWatch struct {
 
 func (x *PromotionWatch) Reset() {
 	*x = PromotionWatch{}
-	mi := &file_state_v1_service_proto_msgTypes[23]
+	mi := &file_state_v1_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2008,7 +2095,7 @@ func (x *PromotionWatch) String() string {
 func (*PromotionWatch) ProtoMessage() {}
 
 func (x *PromotionWatch) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[23]
+	mi := &file_state_v1_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2021,7 +2108,7 @@ func (x *PromotionWatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotionWatch.ProtoReflect.Descriptor instead.
 func (*PromotionWatch) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{23}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PromotionWatch) GetRolloutId() string {
@@ -2094,7 +2181,7 @@ type WatchedCheck struct {
 
 func (x *WatchedCheck) Reset() {
 	*x = WatchedCheck{}
-	mi := &file_state_v1_service_proto_msgTypes[24]
+	mi := &file_state_v1_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2106,7 +2193,7 @@ func (x *WatchedCheck) String() string {
 func (*WatchedCheck) ProtoMessage() {}
 
 func (x *WatchedCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[24]
+	mi := &file_state_v1_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2119,7 +2206,7 @@ func (x *WatchedCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchedCheck.ProtoReflect.Descriptor instead.
 func (*WatchedCheck) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{24}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *WatchedCheck) GetQuery() uint32 {
@@ -2233,7 +2320,7 @@ type Bake struct {
 
 func (x *Bake) Reset() {
 	*x = Bake{}
-	mi := &file_state_v1_service_proto_msgTypes[25]
+	mi := &file_state_v1_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2245,7 +2332,7 @@ func (x *Bake) String() string {
 func (*Bake) ProtoMessage() {}
 
 func (x *Bake) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[25]
+	mi := &file_state_v1_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2258,7 +2345,7 @@ func (x *Bake) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bake.ProtoReflect.Descriptor instead.
 func (*Bake) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{25}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Bake) GetSettings() *v1.BakeSettings {
@@ -2371,7 +2458,7 @@ type VariantRecord struct {
 
 func (x *VariantRecord) Reset() {
 	*x = VariantRecord{}
-	mi := &file_state_v1_service_proto_msgTypes[26]
+	mi := &file_state_v1_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2383,7 +2470,7 @@ func (x *VariantRecord) String() string {
 func (*VariantRecord) ProtoMessage() {}
 
 func (x *VariantRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[26]
+	mi := &file_state_v1_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2396,7 +2483,7 @@ func (x *VariantRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantRecord.ProtoReflect.Descriptor instead.
 func (*VariantRecord) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{26}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *VariantRecord) GetVariant() string {
@@ -2593,7 +2680,7 @@ type FailureRates struct {
 
 func (x *FailureRates) Reset() {
 	*x = FailureRates{}
-	mi := &file_state_v1_service_proto_msgTypes[27]
+	mi := &file_state_v1_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2605,7 +2692,7 @@ func (x *FailureRates) String() string {
 func (*FailureRates) ProtoMessage() {}
 
 func (x *FailureRates) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[27]
+	mi := &file_state_v1_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2618,7 +2705,7 @@ func (x *FailureRates) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureRates.ProtoReflect.Descriptor instead.
 func (*FailureRates) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{27}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *FailureRates) GetOldFailed() uint64 {
@@ -2698,7 +2785,7 @@ type FlagState struct {
 
 func (x *FlagState) Reset() {
 	*x = FlagState{}
-	mi := &file_state_v1_service_proto_msgTypes[28]
+	mi := &file_state_v1_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2710,7 +2797,7 @@ func (x *FlagState) String() string {
 func (*FlagState) ProtoMessage() {}
 
 func (x *FlagState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[28]
+	mi := &file_state_v1_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2723,7 +2810,7 @@ func (x *FlagState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagState.ProtoReflect.Descriptor instead.
 func (*FlagState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{28}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FlagState) GetRule() *v1.FlagRule {
@@ -2778,7 +2865,7 @@ type FlagChangeRecord struct {
 
 func (x *FlagChangeRecord) Reset() {
 	*x = FlagChangeRecord{}
-	mi := &file_state_v1_service_proto_msgTypes[29]
+	mi := &file_state_v1_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2790,7 +2877,7 @@ func (x *FlagChangeRecord) String() string {
 func (*FlagChangeRecord) ProtoMessage() {}
 
 func (x *FlagChangeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[29]
+	mi := &file_state_v1_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2803,7 +2890,7 @@ func (x *FlagChangeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagChangeRecord.ProtoReflect.Descriptor instead.
 func (*FlagChangeRecord) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{29}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FlagChangeRecord) GetNumber() uint64 {
@@ -2870,7 +2957,7 @@ type FlagDefinition struct {
 
 func (x *FlagDefinition) Reset() {
 	*x = FlagDefinition{}
-	mi := &file_state_v1_service_proto_msgTypes[30]
+	mi := &file_state_v1_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2882,7 +2969,7 @@ func (x *FlagDefinition) String() string {
 func (*FlagDefinition) ProtoMessage() {}
 
 func (x *FlagDefinition) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[30]
+	mi := &file_state_v1_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2895,7 +2982,7 @@ func (x *FlagDefinition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagDefinition.ProtoReflect.Descriptor instead.
 func (*FlagDefinition) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{30}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *FlagDefinition) GetScalars() *v1.FlagRule {
@@ -2939,7 +3026,7 @@ type Weights struct {
 
 func (x *Weights) Reset() {
 	*x = Weights{}
-	mi := &file_state_v1_service_proto_msgTypes[31]
+	mi := &file_state_v1_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2951,7 +3038,7 @@ func (x *Weights) String() string {
 func (*Weights) ProtoMessage() {}
 
 func (x *Weights) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[31]
+	mi := &file_state_v1_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2964,7 +3051,7 @@ func (x *Weights) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Weights.ProtoReflect.Descriptor instead.
 func (*Weights) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{31}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Weights) GetWeights() []*v1.VariantWeight {
@@ -3005,7 +3092,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_state_v1_service_proto_msgTypes[32]
+	mi := &file_state_v1_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3017,7 +3104,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[32]
+	mi := &file_state_v1_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3030,7 +3117,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{32}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Quarantine) GetVariants() []*QuarantinedVariant {
@@ -3052,7 +3139,7 @@ type QuarantinedVariant struct {
 
 func (x *QuarantinedVariant) Reset() {
 	*x = QuarantinedVariant{}
-	mi := &file_state_v1_service_proto_msgTypes[33]
+	mi := &file_state_v1_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3064,7 +3151,7 @@ func (x *QuarantinedVariant) String() string {
 func (*QuarantinedVariant) ProtoMessage() {}
 
 func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[33]
+	mi := &file_state_v1_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3077,7 +3164,7 @@ func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuarantinedVariant.ProtoReflect.Descriptor instead.
 func (*QuarantinedVariant) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{33}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *QuarantinedVariant) GetVariant() string {
@@ -3123,7 +3210,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_state_v1_service_proto_msgTypes[34]
+	mi := &file_state_v1_service_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3135,7 +3222,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[34]
+	mi := &file_state_v1_service_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3148,7 +3235,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{34}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Policy) GetPolicy() *v1.ServicePolicy {
@@ -3198,7 +3285,7 @@ type PlanState struct {
 
 func (x *PlanState) Reset() {
 	*x = PlanState{}
-	mi := &file_state_v1_service_proto_msgTypes[35]
+	mi := &file_state_v1_service_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3210,7 +3297,7 @@ func (x *PlanState) String() string {
 func (*PlanState) ProtoMessage() {}
 
 func (x *PlanState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[35]
+	mi := &file_state_v1_service_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3223,7 +3310,7 @@ func (x *PlanState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanState.ProtoReflect.Descriptor instead.
 func (*PlanState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{35}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *PlanState) GetPlan() *v1.Plan {
@@ -3262,7 +3349,7 @@ type Planning struct {
 
 func (x *Planning) Reset() {
 	*x = Planning{}
-	mi := &file_state_v1_service_proto_msgTypes[36]
+	mi := &file_state_v1_service_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3274,7 +3361,7 @@ func (x *Planning) String() string {
 func (*Planning) ProtoMessage() {}
 
 func (x *Planning) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[36]
+	mi := &file_state_v1_service_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3287,7 +3374,7 @@ func (x *Planning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Planning.ProtoReflect.Descriptor instead.
 func (*Planning) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{36}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Planning) GetHost() string {
@@ -3338,7 +3425,7 @@ type CallerLog struct {
 
 func (x *CallerLog) Reset() {
 	*x = CallerLog{}
-	mi := &file_state_v1_service_proto_msgTypes[37]
+	mi := &file_state_v1_service_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3350,7 +3437,7 @@ func (x *CallerLog) String() string {
 func (*CallerLog) ProtoMessage() {}
 
 func (x *CallerLog) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[37]
+	mi := &file_state_v1_service_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3363,7 +3450,7 @@ func (x *CallerLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerLog.ProtoReflect.Descriptor instead.
 func (*CallerLog) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{37}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CallerLog) GetCallers() []*v1.CallerStatus {
@@ -3405,7 +3492,7 @@ type Watchers struct {
 
 func (x *Watchers) Reset() {
 	*x = Watchers{}
-	mi := &file_state_v1_service_proto_msgTypes[38]
+	mi := &file_state_v1_service_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3417,7 +3504,7 @@ func (x *Watchers) String() string {
 func (*Watchers) ProtoMessage() {}
 
 func (x *Watchers) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[38]
+	mi := &file_state_v1_service_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3430,7 +3517,7 @@ func (x *Watchers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watchers.ProtoReflect.Descriptor instead.
 func (*Watchers) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{38}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Watchers) GetGroups() []*WatcherGroup {
@@ -3459,7 +3546,7 @@ type WatcherGroup struct {
 
 func (x *WatcherGroup) Reset() {
 	*x = WatcherGroup{}
-	mi := &file_state_v1_service_proto_msgTypes[39]
+	mi := &file_state_v1_service_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3471,7 +3558,7 @@ func (x *WatcherGroup) String() string {
 func (*WatcherGroup) ProtoMessage() {}
 
 func (x *WatcherGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[39]
+	mi := &file_state_v1_service_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3484,7 +3571,7 @@ func (x *WatcherGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherGroup.ProtoReflect.Descriptor instead.
 func (*WatcherGroup) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{39}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *WatcherGroup) GetHost() string {
@@ -3615,7 +3702,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x12\n" +
 	"\x04live\x18\x03 \x01(\rR\x04live\x12$\n" +
 	"\x0eempty_since_ms\x18\x04 \x01(\x03R\femptySinceMs\x12#\n" +
-	"\rbeside_others\x18\x05 \x01(\bR\fbesideOthers\"\xff\x05\n" +
+	"\rbeside_others\x18\x05 \x01(\bR\fbesideOthers\"\xc0\x06\n" +
 	"\rEndpointState\x12-\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12;\n" +
 	"\x06labels\x18\x02 \x03(\v2#.state.v1.EndpointState.LabelsEntryR\x06labels\x12\x1a\n" +
@@ -3643,7 +3730,8 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"lacks_mtls\x18\x12 \x01(\bR\tlacksMtls\x12\x1b\n" +
 	"\thas_tests\x18\x13 \x01(\bR\bhasTests\x12\x18\n" +
 	"\areplica\x18\x14 \x01(\bR\areplica\x12)\n" +
-	"\x10enforces_primary\x18\x15 \x01(\bR\x0fenforcesPrimary\x1a9\n" +
+	"\x10enforces_primary\x18\x15 \x01(\bR\x0fenforcesPrimary\x12?\n" +
+	"\vcertificate\x18\x16 \x01(\v2\x1d.state.v1.EndpointCertificateR\vcertificate\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x10\n" +
@@ -3695,21 +3783,29 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\afull_ms\x18\x02 \x01(\x03R\x06fullMs\x1a9\n" +
 	"\vSeenMsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xdf\x01\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xa2\x02\n" +
 	"\x0fLastResortState\x120\n" +
 	"\x06silent\x18\x01 \x03(\v2\x18.state.v1.SilentEndpointR\x06silent\x12\x17\n" +
 	"\aused_ms\x18\x02 \x01(\x03R\x06usedMs\x12D\n" +
-	"\tserved_ms\x18\x03 \x03(\v2'.state.v1.LastResortState.ServedMsEntryR\bservedMs\x1a;\n" +
+	"\tserved_ms\x18\x03 \x03(\v2'.state.v1.LastResortState.ServedMsEntryR\bservedMs\x12A\n" +
+	"\fcertificates\x18\x04 \x03(\v2\x1d.state.v1.EndpointCertificateR\fcertificates\x1a;\n" +
 	"\rServedMsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xd2\x01\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"w\n" +
+	"\x13EndpointCertificate\x12\x1f\n" +
+	"\vendpoint_id\x18\x01 \x01(\tR\n" +
+	"endpointId\x12 \n" +
+	"\vfingerprint\x18\x02 \x01(\fR\vfingerprint\x12\x1d\n" +
+	"\n" +
+	"expires_ms\x18\x03 \x01(\x03R\texpiresMs\"\xfc\x01\n" +
 	"\x0eSilentEndpoint\x12-\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12#\n" +
 	"\rregistered_ms\x18\x03 \x01(\x03R\fregisteredMs\x12\x19\n" +
 	"\bsince_ms\x18\x04 \x01(\x03R\asinceMs\x12\x1b\n" +
 	"\tserved_ms\x18\x05 \x01(\x03R\bservedMs\x12\x18\n" +
-	"\areplica\x18\x06 \x01(\bR\areplica\"I\n" +
+	"\areplica\x18\x06 \x01(\bR\areplica\x12(\n" +
+	"\x10failing_since_ms\x18\a \x01(\x03R\x0efailingSinceMs\"I\n" +
 	"\fAddressOwner\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
@@ -3945,7 +4041,7 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_state_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
+var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
 var file_state_v1_service_proto_goTypes = []any{
 	(TcpRule_Outside)(0),           // 0: state.v1.TcpRule.Outside
 	(VariantRecord_Stage)(0),       // 1: state.v1.VariantRecord.Stage
@@ -3965,123 +4061,126 @@ var file_state_v1_service_proto_goTypes = []any{
 	(*PrimaryEndpoint)(nil),        // 15: state.v1.PrimaryEndpoint
 	(*PlaintextCallers)(nil),       // 16: state.v1.PlaintextCallers
 	(*LastResortState)(nil),        // 17: state.v1.LastResortState
-	(*SilentEndpoint)(nil),         // 18: state.v1.SilentEndpoint
-	(*AddressOwner)(nil),           // 19: state.v1.AddressOwner
-	(*SyncSource)(nil),             // 20: state.v1.SyncSource
-	(*Crashes)(nil),                // 21: state.v1.Crashes
-	(*Crash)(nil),                  // 22: state.v1.Crash
-	(*VariantHistory)(nil),         // 23: state.v1.VariantHistory
-	(*RecordedPromotion)(nil),      // 24: state.v1.RecordedPromotion
-	(*PromotionWatch)(nil),         // 25: state.v1.PromotionWatch
-	(*WatchedCheck)(nil),           // 26: state.v1.WatchedCheck
-	(*Bake)(nil),                   // 27: state.v1.Bake
-	(*VariantRecord)(nil),          // 28: state.v1.VariantRecord
-	(*FailureRates)(nil),           // 29: state.v1.FailureRates
-	(*FlagState)(nil),              // 30: state.v1.FlagState
-	(*FlagChangeRecord)(nil),       // 31: state.v1.FlagChangeRecord
-	(*FlagDefinition)(nil),         // 32: state.v1.FlagDefinition
-	(*Weights)(nil),                // 33: state.v1.Weights
-	(*Quarantine)(nil),             // 34: state.v1.Quarantine
-	(*QuarantinedVariant)(nil),     // 35: state.v1.QuarantinedVariant
-	(*Policy)(nil),                 // 36: state.v1.Policy
-	(*PlanState)(nil),              // 37: state.v1.PlanState
-	(*Planning)(nil),               // 38: state.v1.Planning
-	(*CallerLog)(nil),              // 39: state.v1.CallerLog
-	(*Watchers)(nil),               // 40: state.v1.Watchers
-	(*WatcherGroup)(nil),           // 41: state.v1.WatcherGroup
-	nil,                            // 42: state.v1.EndpointState.LabelsEntry
-	nil,                            // 43: state.v1.TcpRule.PrimariesEntry
-	nil,                            // 44: state.v1.PlaintextCallers.SeenMsEntry
-	nil,                            // 45: state.v1.LastResortState.ServedMsEntry
-	nil,                            // 46: state.v1.VariantHistory.SyncedEntry
-	nil,                            // 47: state.v1.VariantHistory.UpdatesEntry
-	nil,                            // 48: state.v1.CallerLog.UnroutableEntry
-	nil,                            // 49: state.v1.WatcherGroup.ListenersEntry
-	(v1.Reason)(0),                 // 50: dona.v1.Reason
-	(*v1.Endpoint)(nil),            // 51: dona.v1.Endpoint
-	(v1.CallerList_Plaintext)(0),   // 52: dona.v1.CallerList.Plaintext
-	(*Suspicions)(nil),             // 53: state.v1.Suspicions
-	(*BakeRollback)(nil),           // 54: state.v1.BakeRollback
-	(*v1.StartRolloutRequest)(nil), // 55: dona.v1.StartRolloutRequest
-	(*v1.AnalysisResult)(nil),      // 56: dona.v1.AnalysisResult
-	(*v1.BakeSettings)(nil),        // 57: dona.v1.BakeSettings
-	(v1.VariantStatus_Outcome)(0),  // 58: dona.v1.VariantStatus.Outcome
-	(*Leftovers)(nil),              // 59: state.v1.Leftovers
-	(*Histogram)(nil),              // 60: state.v1.Histogram
-	(v1.VariantStatus_Cause)(0),    // 61: dona.v1.VariantStatus.Cause
-	(*v1.FlagRule)(nil),            // 62: dona.v1.FlagRule
-	(*v1.FlagInfo)(nil),            // 63: dona.v1.FlagInfo
-	(*v1.VariantWeight)(nil),       // 64: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),       // 65: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),                // 66: dona.v1.Plan
-	(*v1.CallerStatus)(nil),        // 67: dona.v1.CallerStatus
-	(*v1.EndpointError)(nil),       // 68: dona.v1.EndpointError
-	(*v1.Outage)(nil),              // 69: dona.v1.Outage
-	(*v1.SyncVariantsRequest)(nil), // 70: dona.v1.SyncVariantsRequest
+	(*EndpointCertificate)(nil),    // 18: state.v1.EndpointCertificate
+	(*SilentEndpoint)(nil),         // 19: state.v1.SilentEndpoint
+	(*AddressOwner)(nil),           // 20: state.v1.AddressOwner
+	(*SyncSource)(nil),             // 21: state.v1.SyncSource
+	(*Crashes)(nil),                // 22: state.v1.Crashes
+	(*Crash)(nil),                  // 23: state.v1.Crash
+	(*VariantHistory)(nil),         // 24: state.v1.VariantHistory
+	(*RecordedPromotion)(nil),      // 25: state.v1.RecordedPromotion
+	(*PromotionWatch)(nil),         // 26: state.v1.PromotionWatch
+	(*WatchedCheck)(nil),           // 27: state.v1.WatchedCheck
+	(*Bake)(nil),                   // 28: state.v1.Bake
+	(*VariantRecord)(nil),          // 29: state.v1.VariantRecord
+	(*FailureRates)(nil),           // 30: state.v1.FailureRates
+	(*FlagState)(nil),              // 31: state.v1.FlagState
+	(*FlagChangeRecord)(nil),       // 32: state.v1.FlagChangeRecord
+	(*FlagDefinition)(nil),         // 33: state.v1.FlagDefinition
+	(*Weights)(nil),                // 34: state.v1.Weights
+	(*Quarantine)(nil),             // 35: state.v1.Quarantine
+	(*QuarantinedVariant)(nil),     // 36: state.v1.QuarantinedVariant
+	(*Policy)(nil),                 // 37: state.v1.Policy
+	(*PlanState)(nil),              // 38: state.v1.PlanState
+	(*Planning)(nil),               // 39: state.v1.Planning
+	(*CallerLog)(nil),              // 40: state.v1.CallerLog
+	(*Watchers)(nil),               // 41: state.v1.Watchers
+	(*WatcherGroup)(nil),           // 42: state.v1.WatcherGroup
+	nil,                            // 43: state.v1.EndpointState.LabelsEntry
+	nil,                            // 44: state.v1.TcpRule.PrimariesEntry
+	nil,                            // 45: state.v1.PlaintextCallers.SeenMsEntry
+	nil,                            // 46: state.v1.LastResortState.ServedMsEntry
+	nil,                            // 47: state.v1.VariantHistory.SyncedEntry
+	nil,                            // 48: state.v1.VariantHistory.UpdatesEntry
+	nil,                            // 49: state.v1.CallerLog.UnroutableEntry
+	nil,                            // 50: state.v1.WatcherGroup.ListenersEntry
+	(v1.Reason)(0),                 // 51: dona.v1.Reason
+	(*v1.Endpoint)(nil),            // 52: dona.v1.Endpoint
+	(v1.CallerList_Plaintext)(0),   // 53: dona.v1.CallerList.Plaintext
+	(*Suspicions)(nil),             // 54: state.v1.Suspicions
+	(*BakeRollback)(nil),           // 55: state.v1.BakeRollback
+	(*v1.StartRolloutRequest)(nil), // 56: dona.v1.StartRolloutRequest
+	(*v1.AnalysisResult)(nil),      // 57: dona.v1.AnalysisResult
+	(*v1.BakeSettings)(nil),        // 58: dona.v1.BakeSettings
+	(v1.VariantStatus_Outcome)(0),  // 59: dona.v1.VariantStatus.Outcome
+	(*Leftovers)(nil),              // 60: state.v1.Leftovers
+	(*Histogram)(nil),              // 61: state.v1.Histogram
+	(v1.VariantStatus_Cause)(0),    // 62: dona.v1.VariantStatus.Cause
+	(*v1.FlagRule)(nil),            // 63: dona.v1.FlagRule
+	(*v1.FlagInfo)(nil),            // 64: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),       // 65: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),       // 66: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),                // 67: dona.v1.Plan
+	(*v1.CallerStatus)(nil),        // 68: dona.v1.CallerStatus
+	(*v1.EndpointError)(nil),       // 69: dona.v1.EndpointError
+	(*v1.Outage)(nil),              // 70: dona.v1.Outage
+	(*v1.SyncVariantsRequest)(nil), // 71: dona.v1.SyncVariantsRequest
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	8,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
 	7,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
 	6,  // 2: state.v1.ExposureWindow.units:type_name -> state.v1.CallerUnits
-	50, // 3: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	51, // 4: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
-	42, // 5: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
-	13, // 6: state.v1.Connections.plaintext:type_name -> state.v1.PlaintextRule
-	14, // 7: state.v1.Connections.tcp:type_name -> state.v1.TcpRule
-	11, // 8: state.v1.Connections.handover:type_name -> state.v1.Handover
-	12, // 9: state.v1.Handover.former:type_name -> state.v1.FormerPrimary
-	15, // 10: state.v1.FormerPrimary.endpoint:type_name -> state.v1.PrimaryEndpoint
-	52, // 11: state.v1.PlaintextRule.state:type_name -> dona.v1.CallerList.Plaintext
-	43, // 12: state.v1.TcpRule.primaries:type_name -> state.v1.TcpRule.PrimariesEntry
-	0,  // 13: state.v1.TcpRule.outside:type_name -> state.v1.TcpRule.Outside
-	44, // 14: state.v1.PlaintextCallers.seen_ms:type_name -> state.v1.PlaintextCallers.SeenMsEntry
-	18, // 15: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
-	45, // 16: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
-	51, // 17: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	22, // 18: state.v1.Crashes.crashes:type_name -> state.v1.Crash
-	22, // 19: state.v1.Crashes.starting:type_name -> state.v1.Crash
-	28, // 20: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
-	46, // 21: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
-	47, // 22: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
-	27, // 23: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
-	53, // 24: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
-	54, // 25: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
-	25, // 26: state.v1.VariantHistory.promotion_watch:type_name -> state.v1.PromotionWatch
-	24, // 27: state.v1.VariantHistory.recorded_promotion:type_name -> state.v1.RecordedPromotion
-	55, // 28: state.v1.PromotionWatch.spec:type_name -> dona.v1.StartRolloutRequest
-	26, // 29: state.v1.PromotionWatch.checks:type_name -> state.v1.WatchedCheck
-	56, // 30: state.v1.PromotionWatch.rejected:type_name -> dona.v1.AnalysisResult
-	56, // 31: state.v1.WatchedCheck.result:type_name -> dona.v1.AnalysisResult
-	57, // 32: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
-	1,  // 33: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
-	58, // 34: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	59, // 35: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
-	60, // 36: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
-	61, // 37: state.v1.VariantRecord.cause:type_name -> dona.v1.VariantStatus.Cause
-	29, // 38: state.v1.VariantRecord.rates:type_name -> state.v1.FailureRates
-	62, // 39: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	63, // 40: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
-	32, // 41: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
-	32, // 42: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
-	62, // 43: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
-	63, // 44: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
-	64, // 45: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	35, // 46: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	65, // 47: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	66, // 48: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	67, // 49: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
-	68, // 50: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
-	69, // 51: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
-	48, // 52: state.v1.CallerLog.unroutable:type_name -> state.v1.CallerLog.UnroutableEntry
-	41, // 53: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
-	49, // 54: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
-	15, // 55: state.v1.TcpRule.PrimariesEntry.value:type_name -> state.v1.PrimaryEndpoint
-	70, // 56: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
-	57, // [57:57] is the sub-list for method output_type
-	57, // [57:57] is the sub-list for method input_type
-	57, // [57:57] is the sub-list for extension type_name
-	57, // [57:57] is the sub-list for extension extendee
-	0,  // [0:57] is the sub-list for field type_name
+	51, // 3: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	52, // 4: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	43, // 5: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
+	18, // 6: state.v1.EndpointState.certificate:type_name -> state.v1.EndpointCertificate
+	13, // 7: state.v1.Connections.plaintext:type_name -> state.v1.PlaintextRule
+	14, // 8: state.v1.Connections.tcp:type_name -> state.v1.TcpRule
+	11, // 9: state.v1.Connections.handover:type_name -> state.v1.Handover
+	12, // 10: state.v1.Handover.former:type_name -> state.v1.FormerPrimary
+	15, // 11: state.v1.FormerPrimary.endpoint:type_name -> state.v1.PrimaryEndpoint
+	53, // 12: state.v1.PlaintextRule.state:type_name -> dona.v1.CallerList.Plaintext
+	44, // 13: state.v1.TcpRule.primaries:type_name -> state.v1.TcpRule.PrimariesEntry
+	0,  // 14: state.v1.TcpRule.outside:type_name -> state.v1.TcpRule.Outside
+	45, // 15: state.v1.PlaintextCallers.seen_ms:type_name -> state.v1.PlaintextCallers.SeenMsEntry
+	19, // 16: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
+	46, // 17: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
+	18, // 18: state.v1.LastResortState.certificates:type_name -> state.v1.EndpointCertificate
+	52, // 19: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	23, // 20: state.v1.Crashes.crashes:type_name -> state.v1.Crash
+	23, // 21: state.v1.Crashes.starting:type_name -> state.v1.Crash
+	29, // 22: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
+	47, // 23: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
+	48, // 24: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
+	28, // 25: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
+	54, // 26: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
+	55, // 27: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
+	26, // 28: state.v1.VariantHistory.promotion_watch:type_name -> state.v1.PromotionWatch
+	25, // 29: state.v1.VariantHistory.recorded_promotion:type_name -> state.v1.RecordedPromotion
+	56, // 30: state.v1.PromotionWatch.spec:type_name -> dona.v1.StartRolloutRequest
+	27, // 31: state.v1.PromotionWatch.checks:type_name -> state.v1.WatchedCheck
+	57, // 32: state.v1.PromotionWatch.rejected:type_name -> dona.v1.AnalysisResult
+	57, // 33: state.v1.WatchedCheck.result:type_name -> dona.v1.AnalysisResult
+	58, // 34: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
+	1,  // 35: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
+	59, // 36: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
+	60, // 37: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
+	61, // 38: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
+	62, // 39: state.v1.VariantRecord.cause:type_name -> dona.v1.VariantStatus.Cause
+	30, // 40: state.v1.VariantRecord.rates:type_name -> state.v1.FailureRates
+	63, // 41: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	64, // 42: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	33, // 43: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
+	33, // 44: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
+	63, // 45: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
+	64, // 46: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
+	65, // 47: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	36, // 48: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	66, // 49: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	67, // 50: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	68, // 51: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
+	69, // 52: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
+	70, // 53: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
+	49, // 54: state.v1.CallerLog.unroutable:type_name -> state.v1.CallerLog.UnroutableEntry
+	42, // 55: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
+	50, // 56: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
+	15, // 57: state.v1.TcpRule.PrimariesEntry.value:type_name -> state.v1.PrimaryEndpoint
+	71, // 58: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
+	59, // [59:59] is the sub-list for method output_type
+	59, // [59:59] is the sub-list for method input_type
+	59, // [59:59] is the sub-list for extension type_name
+	59, // [59:59] is the sub-list for extension extendee
+	0,  // [0:59] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -4093,14 +4192,14 @@ func file_state_v1_service_proto_init() {
 	file_state_v1_outcomes_proto_init()
 	file_state_v1_rollout_proto_init()
 	file_state_v1_service_proto_msgTypes[7].OneofWrappers = []any{}
-	file_state_v1_service_proto_msgTypes[30].OneofWrappers = []any{}
+	file_state_v1_service_proto_msgTypes[31].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   48,
+			NumMessages:   49,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
