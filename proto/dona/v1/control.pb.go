@@ -1600,7 +1600,7 @@ func (x Primary_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Primary_State.Descriptor instead.
 func (Primary_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{75, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{76, 0}
 }
 
 type EndpointHealth_State int32
@@ -1652,7 +1652,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{81, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{82, 0}
 }
 
 type ShapeObservation_Result int32
@@ -1704,7 +1704,7 @@ func (x ShapeObservation_Result) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ShapeObservation_Result.Descriptor instead.
 func (ShapeObservation_Result) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{109, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{110, 0}
 }
 
 // Why a run has no results.
@@ -1766,7 +1766,7 @@ func (x TestRun_Problem) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TestRun_Problem.Descriptor instead.
 func (TestRun_Problem) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{111, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{112, 0}
 }
 
 type TestCase_Outcome int32
@@ -1818,7 +1818,7 @@ func (x TestCase_Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TestCase_Outcome.Descriptor instead.
 func (TestCase_Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{112, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{113, 0}
 }
 
 type Empty struct {
@@ -9299,6 +9299,7 @@ type ConnectionStatus struct {
 	Replicas         []string          `protobuf:"bytes,9,rep,name=replicas,proto3" json:"replicas,omitempty"`                                         // with tcp: the IDs of the endpoints that are registered as replicas
 	Balanced         bool              `protobuf:"varint,10,opt,name=balanced,proto3" json:"balanced,omitempty"`                                       // with tcp: there is no primary, and connections are spread over the endpoints
 	LastSwitch       *PrimarySwitch    `protobuf:"bytes,11,opt,name=last_switch,json=lastSwitch,proto3" json:"last_switch,omitempty"`                  // with tcp; absent if no primary has been replaced
+	PrimaryChecks    []*PrimaryCheck   `protobuf:"bytes,20,rep,name=primary_checks,json=primaryChecks,proto3" json:"primary_checks,omitempty"`         // with ServicePolicy.primary_by_probe, by endpoint ID
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -9410,6 +9411,74 @@ func (x *ConnectionStatus) GetLastSwitch() *PrimarySwitch {
 	return nil
 }
 
+func (x *ConnectionStatus) GetPrimaryChecks() []*PrimaryCheck {
+	if x != nil {
+		return x.PrimaryChecks
+	}
+	return nil
+}
+
+// What a service's probe has found about an endpoint. A replica does not pass.
+type PrimaryCheck struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	EndpointId    string                 `protobuf:"bytes,1,opt,name=endpoint_id,json=endpointId,proto3" json:"endpoint_id,omitempty"`
+	Passes        bool                   `protobuf:"varint,2,opt,name=passes,proto3" json:"passes,omitempty"` // it has passed within the last few seconds, and has not responded otherwise since
+	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`  // the result of the latest check
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PrimaryCheck) Reset() {
+	*x = PrimaryCheck{}
+	mi := &file_dona_v1_control_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PrimaryCheck) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PrimaryCheck) ProtoMessage() {}
+
+func (x *PrimaryCheck) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PrimaryCheck.ProtoReflect.Descriptor instead.
+func (*PrimaryCheck) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
+}
+
+func (x *PrimaryCheck) GetEndpointId() string {
+	if x != nil {
+		return x.EndpointId
+	}
+	return ""
+}
+
+func (x *PrimaryCheck) GetPasses() bool {
+	if x != nil {
+		return x.Passes
+	}
+	return false
+}
+
+func (x *PrimaryCheck) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 // Who has yet to confirm the latest switch of a TCP service's primary.
 type PrimarySwitch struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -9428,7 +9497,7 @@ type PrimarySwitch struct {
 
 func (x *PrimarySwitch) Reset() {
 	*x = PrimarySwitch{}
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9440,7 +9509,7 @@ func (x *PrimarySwitch) String() string {
 func (*PrimarySwitch) ProtoMessage() {}
 
 func (x *PrimarySwitch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9453,7 +9522,7 @@ func (x *PrimarySwitch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrimarySwitch.ProtoReflect.Descriptor instead.
 func (*PrimarySwitch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *PrimarySwitch) GetEpoch() uint64 {
@@ -9509,7 +9578,7 @@ type UnfencedEndpoint struct {
 
 func (x *UnfencedEndpoint) Reset() {
 	*x = UnfencedEndpoint{}
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9521,7 +9590,7 @@ func (x *UnfencedEndpoint) String() string {
 func (*UnfencedEndpoint) ProtoMessage() {}
 
 func (x *UnfencedEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9534,7 +9603,7 @@ func (x *UnfencedEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnfencedEndpoint.ProtoReflect.Descriptor instead.
 func (*UnfencedEndpoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *UnfencedEndpoint) GetId() string {
@@ -9569,7 +9638,7 @@ type PlaintextCaller struct {
 
 func (x *PlaintextCaller) Reset() {
 	*x = PlaintextCaller{}
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9581,7 +9650,7 @@ func (x *PlaintextCaller) String() string {
 func (*PlaintextCaller) ProtoMessage() {}
 
 func (x *PlaintextCaller) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9594,7 +9663,7 @@ func (x *PlaintextCaller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaintextCaller.ProtoReflect.Descriptor instead.
 func (*PlaintextCaller) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *PlaintextCaller) GetAddress() string {
@@ -9633,7 +9702,7 @@ type Primary struct {
 
 func (x *Primary) Reset() {
 	*x = Primary{}
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9645,7 +9714,7 @@ func (x *Primary) String() string {
 func (*Primary) ProtoMessage() {}
 
 func (x *Primary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9658,7 +9727,7 @@ func (x *Primary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Primary.ProtoReflect.Descriptor instead.
 func (*Primary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Primary) GetBoundary() string {
@@ -9720,7 +9789,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9732,7 +9801,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9745,7 +9814,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ServiceHealth) GetSummary() string {
@@ -9819,7 +9888,7 @@ type Outage struct {
 
 func (x *Outage) Reset() {
 	*x = Outage{}
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9831,7 +9900,7 @@ func (x *Outage) String() string {
 func (*Outage) ProtoMessage() {}
 
 func (x *Outage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9844,7 +9913,7 @@ func (x *Outage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outage.ProtoReflect.Descriptor instead.
 func (*Outage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Outage) GetSinceUnix() int64 {
@@ -9904,7 +9973,7 @@ type CallerStatus struct {
 
 func (x *CallerStatus) Reset() {
 	*x = CallerStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9916,7 +9985,7 @@ func (x *CallerStatus) String() string {
 func (*CallerStatus) ProtoMessage() {}
 
 func (x *CallerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9929,7 +9998,7 @@ func (x *CallerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerStatus.ProtoReflect.Descriptor instead.
 func (*CallerStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *CallerStatus) GetId() string {
@@ -9993,7 +10062,7 @@ type EndpointError struct {
 
 func (x *EndpointError) Reset() {
 	*x = EndpointError{}
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10005,7 +10074,7 @@ func (x *EndpointError) String() string {
 func (*EndpointError) ProtoMessage() {}
 
 func (x *EndpointError) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10018,7 +10087,7 @@ func (x *EndpointError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointError.ProtoReflect.Descriptor instead.
 func (*EndpointError) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *EndpointError) GetEndpointId() string {
@@ -10061,7 +10130,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10073,7 +10142,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10086,7 +10155,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -10128,7 +10197,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10140,7 +10209,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10153,7 +10222,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -10247,7 +10316,7 @@ type ServicePolicy struct {
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10259,7 +10328,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10272,7 +10341,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -10379,7 +10448,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10391,7 +10460,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10404,7 +10473,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -10455,7 +10524,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10467,7 +10536,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10480,7 +10549,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -10530,7 +10599,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10542,7 +10611,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10555,7 +10624,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Ingress) GetService() string {
@@ -10596,7 +10665,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10608,7 +10677,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10621,7 +10690,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -10647,7 +10716,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10659,7 +10728,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10672,7 +10741,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -10694,7 +10763,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10706,7 +10775,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10719,7 +10788,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *SharedService) GetService() string {
@@ -10759,7 +10828,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10771,7 +10840,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10784,7 +10853,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -10803,7 +10872,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10815,7 +10884,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10828,7 +10897,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -10847,7 +10916,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10859,7 +10928,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10872,7 +10941,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -10891,7 +10960,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10903,7 +10972,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10916,7 +10985,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -10936,7 +11005,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10948,7 +11017,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10961,7 +11030,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -10988,7 +11057,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11000,7 +11069,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11013,7 +11082,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -11040,7 +11109,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11052,7 +11121,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11065,7 +11134,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -11090,7 +11159,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11102,7 +11171,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11115,7 +11184,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{97}
 }
 
 type ListServicesReply struct {
@@ -11127,7 +11196,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[97]
+	mi := &file_dona_v1_control_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11139,7 +11208,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[97]
+	mi := &file_dona_v1_control_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11152,7 +11221,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{97}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -11178,7 +11247,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[98]
+	mi := &file_dona_v1_control_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11190,7 +11259,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[98]
+	mi := &file_dona_v1_control_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11203,7 +11272,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{98}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -11278,7 +11347,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[99]
+	mi := &file_dona_v1_control_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11290,7 +11359,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[99]
+	mi := &file_dona_v1_control_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11303,7 +11372,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{99}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -11387,7 +11456,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_dona_v1_control_proto_msgTypes[100]
+	mi := &file_dona_v1_control_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11399,7 +11468,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[100]
+	mi := &file_dona_v1_control_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11412,7 +11481,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{100}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Comparison) GetAll() *ComparedTraffic {
@@ -11564,7 +11633,7 @@ type SuspectedRoute struct {
 
 func (x *SuspectedRoute) Reset() {
 	*x = SuspectedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[101]
+	mi := &file_dona_v1_control_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11576,7 +11645,7 @@ func (x *SuspectedRoute) String() string {
 func (*SuspectedRoute) ProtoMessage() {}
 
 func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[101]
+	mi := &file_dona_v1_control_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11589,7 +11658,7 @@ func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuspectedRoute.ProtoReflect.Descriptor instead.
 func (*SuspectedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{101}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SuspectedRoute) GetRoute() string {
@@ -11703,7 +11772,7 @@ type FailedRoute struct {
 
 func (x *FailedRoute) Reset() {
 	*x = FailedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[102]
+	mi := &file_dona_v1_control_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11715,7 +11784,7 @@ func (x *FailedRoute) String() string {
 func (*FailedRoute) ProtoMessage() {}
 
 func (x *FailedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[102]
+	mi := &file_dona_v1_control_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11728,7 +11797,7 @@ func (x *FailedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedRoute.ProtoReflect.Descriptor instead.
 func (*FailedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{102}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *FailedRoute) GetRoute() string {
@@ -11858,7 +11927,7 @@ type ComparedTraffic struct {
 
 func (x *ComparedTraffic) Reset() {
 	*x = ComparedTraffic{}
-	mi := &file_dona_v1_control_proto_msgTypes[103]
+	mi := &file_dona_v1_control_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11870,7 +11939,7 @@ func (x *ComparedTraffic) String() string {
 func (*ComparedTraffic) ProtoMessage() {}
 
 func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[103]
+	mi := &file_dona_v1_control_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11883,7 +11952,7 @@ func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedTraffic.ProtoReflect.Descriptor instead.
 func (*ComparedTraffic) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{103}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ComparedTraffic) GetRoute() string {
@@ -11927,7 +11996,7 @@ type ComparedPeriod struct {
 
 func (x *ComparedPeriod) Reset() {
 	*x = ComparedPeriod{}
-	mi := &file_dona_v1_control_proto_msgTypes[104]
+	mi := &file_dona_v1_control_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11939,7 +12008,7 @@ func (x *ComparedPeriod) String() string {
 func (*ComparedPeriod) ProtoMessage() {}
 
 func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[104]
+	mi := &file_dona_v1_control_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11952,7 +12021,7 @@ func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedPeriod.ProtoReflect.Descriptor instead.
 func (*ComparedPeriod) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{104}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ComparedPeriod) GetBasisPoints() uint32 {
@@ -12004,7 +12073,7 @@ type Cohort struct {
 
 func (x *Cohort) Reset() {
 	*x = Cohort{}
-	mi := &file_dona_v1_control_proto_msgTypes[105]
+	mi := &file_dona_v1_control_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12016,7 +12085,7 @@ func (x *Cohort) String() string {
 func (*Cohort) ProtoMessage() {}
 
 func (x *Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[105]
+	mi := &file_dona_v1_control_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12029,7 +12098,7 @@ func (x *Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cohort.ProtoReflect.Descriptor instead.
 func (*Cohort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{105}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Cohort) GetRequests() uint64 {
@@ -12113,7 +12182,7 @@ type SymptomCount struct {
 
 func (x *SymptomCount) Reset() {
 	*x = SymptomCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[106]
+	mi := &file_dona_v1_control_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12125,7 +12194,7 @@ func (x *SymptomCount) String() string {
 func (*SymptomCount) ProtoMessage() {}
 
 func (x *SymptomCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[106]
+	mi := &file_dona_v1_control_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12138,7 +12207,7 @@ func (x *SymptomCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymptomCount.ProtoReflect.Descriptor instead.
 func (*SymptomCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{106}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *SymptomCount) GetSymptom() string {
@@ -12254,7 +12323,7 @@ type CallSample struct {
 
 func (x *CallSample) Reset() {
 	*x = CallSample{}
-	mi := &file_dona_v1_control_proto_msgTypes[107]
+	mi := &file_dona_v1_control_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12266,7 +12335,7 @@ func (x *CallSample) String() string {
 func (*CallSample) ProtoMessage() {}
 
 func (x *CallSample) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[107]
+	mi := &file_dona_v1_control_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12279,7 +12348,7 @@ func (x *CallSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallSample.ProtoReflect.Descriptor instead.
 func (*CallSample) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{107}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *CallSample) GetBasisPoints() uint32 {
@@ -12513,7 +12582,7 @@ type ShapeChange struct {
 
 func (x *ShapeChange) Reset() {
 	*x = ShapeChange{}
-	mi := &file_dona_v1_control_proto_msgTypes[108]
+	mi := &file_dona_v1_control_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12525,7 +12594,7 @@ func (x *ShapeChange) String() string {
 func (*ShapeChange) ProtoMessage() {}
 
 func (x *ShapeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[108]
+	mi := &file_dona_v1_control_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12538,7 +12607,7 @@ func (x *ShapeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeChange.ProtoReflect.Descriptor instead.
 func (*ShapeChange) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{108}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *ShapeChange) GetField() string {
@@ -12576,7 +12645,7 @@ type ShapeObservation struct {
 
 func (x *ShapeObservation) Reset() {
 	*x = ShapeObservation{}
-	mi := &file_dona_v1_control_proto_msgTypes[109]
+	mi := &file_dona_v1_control_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12588,7 +12657,7 @@ func (x *ShapeObservation) String() string {
 func (*ShapeObservation) ProtoMessage() {}
 
 func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[109]
+	mi := &file_dona_v1_control_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12601,7 +12670,7 @@ func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeObservation.ProtoReflect.Descriptor instead.
 func (*ShapeObservation) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{109}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ShapeObservation) GetId() uint32 {
@@ -12657,7 +12726,7 @@ type TestResults struct {
 
 func (x *TestResults) Reset() {
 	*x = TestResults{}
-	mi := &file_dona_v1_control_proto_msgTypes[110]
+	mi := &file_dona_v1_control_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12669,7 +12738,7 @@ func (x *TestResults) String() string {
 func (*TestResults) ProtoMessage() {}
 
 func (x *TestResults) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[110]
+	mi := &file_dona_v1_control_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12682,7 +12751,7 @@ func (x *TestResults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestResults.ProtoReflect.Descriptor instead.
 func (*TestResults) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{110}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *TestResults) GetRuns() []*TestRun {
@@ -12726,7 +12795,7 @@ type TestRun struct {
 
 func (x *TestRun) Reset() {
 	*x = TestRun{}
-	mi := &file_dona_v1_control_proto_msgTypes[111]
+	mi := &file_dona_v1_control_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12738,7 +12807,7 @@ func (x *TestRun) String() string {
 func (*TestRun) ProtoMessage() {}
 
 func (x *TestRun) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[111]
+	mi := &file_dona_v1_control_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12751,7 +12820,7 @@ func (x *TestRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestRun.ProtoReflect.Descriptor instead.
 func (*TestRun) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{111}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *TestRun) GetProblem() TestRun_Problem {
@@ -12793,7 +12862,7 @@ type TestCase struct {
 
 func (x *TestCase) Reset() {
 	*x = TestCase{}
-	mi := &file_dona_v1_control_proto_msgTypes[112]
+	mi := &file_dona_v1_control_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12805,7 +12874,7 @@ func (x *TestCase) String() string {
 func (*TestCase) ProtoMessage() {}
 
 func (x *TestCase) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[112]
+	mi := &file_dona_v1_control_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12818,7 +12887,7 @@ func (x *TestCase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestCase.ProtoReflect.Descriptor instead.
 func (*TestCase) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{112}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *TestCase) GetSuite() string {
@@ -12865,7 +12934,7 @@ type TestSummary struct {
 
 func (x *TestSummary) Reset() {
 	*x = TestSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[113]
+	mi := &file_dona_v1_control_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12877,7 +12946,7 @@ func (x *TestSummary) String() string {
 func (*TestSummary) ProtoMessage() {}
 
 func (x *TestSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[113]
+	mi := &file_dona_v1_control_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12890,7 +12959,7 @@ func (x *TestSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestSummary.ProtoReflect.Descriptor instead.
 func (*TestSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{113}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *TestSummary) GetPassed() uint32 {
@@ -12994,7 +13063,7 @@ type TrafficSplit_Boundary struct {
 
 func (x *TrafficSplit_Boundary) Reset() {
 	*x = TrafficSplit_Boundary{}
-	mi := &file_dona_v1_control_proto_msgTypes[116]
+	mi := &file_dona_v1_control_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13006,7 +13075,7 @@ func (x *TrafficSplit_Boundary) String() string {
 func (*TrafficSplit_Boundary) ProtoMessage() {}
 
 func (x *TrafficSplit_Boundary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[116]
+	mi := &file_dona_v1_control_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13047,7 +13116,7 @@ type ReleaseSummary_Evidence struct {
 
 func (x *ReleaseSummary_Evidence) Reset() {
 	*x = ReleaseSummary_Evidence{}
-	mi := &file_dona_v1_control_proto_msgTypes[117]
+	mi := &file_dona_v1_control_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13059,7 +13128,7 @@ func (x *ReleaseSummary_Evidence) String() string {
 func (*ReleaseSummary_Evidence) ProtoMessage() {}
 
 func (x *ReleaseSummary_Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[117]
+	mi := &file_dona_v1_control_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13109,7 +13178,7 @@ type ReleaseSummary_Action struct {
 
 func (x *ReleaseSummary_Action) Reset() {
 	*x = ReleaseSummary_Action{}
-	mi := &file_dona_v1_control_proto_msgTypes[118]
+	mi := &file_dona_v1_control_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13121,7 +13190,7 @@ func (x *ReleaseSummary_Action) String() string {
 func (*ReleaseSummary_Action) ProtoMessage() {}
 
 func (x *ReleaseSummary_Action) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[118]
+	mi := &file_dona_v1_control_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14163,7 +14232,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\atraffic\x18\x14 \x01(\v2\x15.dona.v1.TrafficSplitR\atraffic\x1a@\n" +
 	"\x12VariantImagesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x81\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbf\x05\n" +
 	"\x10ConnectionStatus\x12-\n" +
 	"\x12plaintext_accepted\x18\x01 \x01(\bR\x11plaintextAccepted\x12E\n" +
 	"\x11plaintext_callers\x18\x02 \x03(\v2\x18.dona.v1.PlaintextCallerR\x10plaintextCallers\x124\n" +
@@ -14177,10 +14246,16 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\bbalanced\x18\n" +
 	" \x01(\bR\bbalanced\x127\n" +
 	"\vlast_switch\x18\v \x01(\v2\x16.dona.v1.PrimarySwitchR\n" +
-	"lastSwitch\x1aC\n" +
+	"lastSwitch\x12<\n" +
+	"\x0eprimary_checks\x18\x14 \x03(\v2\x15.dona.v1.PrimaryCheckR\rprimaryChecks\x1aC\n" +
 	"\x15ExposedAddressesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8c\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"_\n" +
+	"\fPrimaryCheck\x12\x1f\n" +
+	"\vendpoint_id\x18\x01 \x01(\tR\n" +
+	"endpointId\x12\x16\n" +
+	"\x06passes\x18\x02 \x01(\bR\x06passes\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"\x8c\x02\n" +
 	"\rPrimarySwitch\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06former\x18\x02 \x03(\tR\x06former\x125\n" +
@@ -14613,7 +14688,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 29)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 125)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 126)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -14716,75 +14791,76 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(*GetStatusRequest)(nil),             // 98: dona.v1.GetStatusRequest
 	(*StatusReply)(nil),                  // 99: dona.v1.StatusReply
 	(*ConnectionStatus)(nil),             // 100: dona.v1.ConnectionStatus
-	(*PrimarySwitch)(nil),                // 101: dona.v1.PrimarySwitch
-	(*UnfencedEndpoint)(nil),             // 102: dona.v1.UnfencedEndpoint
-	(*PlaintextCaller)(nil),              // 103: dona.v1.PlaintextCaller
-	(*Primary)(nil),                      // 104: dona.v1.Primary
-	(*ServiceHealth)(nil),                // 105: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 106: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 107: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 108: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 109: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 110: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 111: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 112: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 113: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 114: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 115: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 116: dona.v1.IngressRules
-	(*SharedService)(nil),                // 117: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 118: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 119: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 120: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 121: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 122: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 123: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 124: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 125: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 126: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 127: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 128: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 129: dona.v1.Comparison
-	(*SuspectedRoute)(nil),               // 130: dona.v1.SuspectedRoute
-	(*FailedRoute)(nil),                  // 131: dona.v1.FailedRoute
-	(*ComparedTraffic)(nil),              // 132: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 133: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 134: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 135: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 136: dona.v1.CallSample
-	(*ShapeChange)(nil),                  // 137: dona.v1.ShapeChange
-	(*ShapeObservation)(nil),             // 138: dona.v1.ShapeObservation
-	(*TestResults)(nil),                  // 139: dona.v1.TestResults
-	(*TestRun)(nil),                      // 140: dona.v1.TestRun
-	(*TestCase)(nil),                     // 141: dona.v1.TestCase
-	(*TestSummary)(nil),                  // 142: dona.v1.TestSummary
-	nil,                                  // 143: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 144: dona.v1.Boundaries.ByRegionEntry
-	(*TrafficSplit_Boundary)(nil),        // 145: dona.v1.TrafficSplit.Boundary
-	(*ReleaseSummary_Evidence)(nil),      // 146: dona.v1.ReleaseSummary.Evidence
-	(*ReleaseSummary_Action)(nil),        // 147: dona.v1.ReleaseSummary.Action
-	nil,                                  // 148: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 149: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 150: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 151: dona.v1.Release.ConfigEntry
-	nil,                                  // 152: dona.v1.StatusReply.VariantImagesEntry
-	nil,                                  // 153: dona.v1.ConnectionStatus.ExposedAddressesEntry
-	(*PrimaryAssignment)(nil),            // 154: dona.v1.PrimaryAssignment
-	(*Plan)(nil),                         // 155: dona.v1.Plan
-	(*fieldmaskpb.FieldMask)(nil),        // 156: google.protobuf.FieldMask
-	(*structpb.Struct)(nil),              // 157: google.protobuf.Struct
+	(*PrimaryCheck)(nil),                 // 101: dona.v1.PrimaryCheck
+	(*PrimarySwitch)(nil),                // 102: dona.v1.PrimarySwitch
+	(*UnfencedEndpoint)(nil),             // 103: dona.v1.UnfencedEndpoint
+	(*PlaintextCaller)(nil),              // 104: dona.v1.PlaintextCaller
+	(*Primary)(nil),                      // 105: dona.v1.Primary
+	(*ServiceHealth)(nil),                // 106: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 107: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 108: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 109: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 110: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 111: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 112: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 113: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 114: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 115: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 116: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 117: dona.v1.IngressRules
+	(*SharedService)(nil),                // 118: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 119: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 120: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 121: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 122: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 123: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 124: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 125: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 126: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 127: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 128: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 129: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 130: dona.v1.Comparison
+	(*SuspectedRoute)(nil),               // 131: dona.v1.SuspectedRoute
+	(*FailedRoute)(nil),                  // 132: dona.v1.FailedRoute
+	(*ComparedTraffic)(nil),              // 133: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 134: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 135: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 136: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 137: dona.v1.CallSample
+	(*ShapeChange)(nil),                  // 138: dona.v1.ShapeChange
+	(*ShapeObservation)(nil),             // 139: dona.v1.ShapeObservation
+	(*TestResults)(nil),                  // 140: dona.v1.TestResults
+	(*TestRun)(nil),                      // 141: dona.v1.TestRun
+	(*TestCase)(nil),                     // 142: dona.v1.TestCase
+	(*TestSummary)(nil),                  // 143: dona.v1.TestSummary
+	nil,                                  // 144: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 145: dona.v1.Boundaries.ByRegionEntry
+	(*TrafficSplit_Boundary)(nil),        // 146: dona.v1.TrafficSplit.Boundary
+	(*ReleaseSummary_Evidence)(nil),      // 147: dona.v1.ReleaseSummary.Evidence
+	(*ReleaseSummary_Action)(nil),        // 148: dona.v1.ReleaseSummary.Action
+	nil,                                  // 149: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 150: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 151: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 152: dona.v1.Release.ConfigEntry
+	nil,                                  // 153: dona.v1.StatusReply.VariantImagesEntry
+	nil,                                  // 154: dona.v1.ConnectionStatus.ExposedAddressesEntry
+	(*PrimaryAssignment)(nil),            // 155: dona.v1.PrimaryAssignment
+	(*Plan)(nil),                         // 156: dona.v1.Plan
+	(*fieldmaskpb.FieldMask)(nil),        // 157: google.protobuf.FieldMask
+	(*structpb.Struct)(nil),              // 158: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	143, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	144, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
 	32,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
-	154, // 2: dona.v1.EndpointHeartbeat.applied_primaries:type_name -> dona.v1.PrimaryAssignment
+	155, // 2: dona.v1.EndpointHeartbeat.applied_primaries:type_name -> dona.v1.PrimaryAssignment
 	31,  // 3: dona.v1.EndpointHeartbeat.certificate:type_name -> dona.v1.OwnCertificate
 	33,  // 4: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
 	44,  // 5: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
 	45,  // 6: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
 	51,  // 7: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
 	50,  // 8: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	155, // 9: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	156, // 9: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	5,   // 10: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	6,   // 11: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
 	42,  // 12: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
@@ -14793,7 +14869,7 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	61,  // 15: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
 	40,  // 16: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
 	39,  // 17: dona.v1.ConfigSnapshot.connection:type_name -> dona.v1.ConnectionRules
-	144, // 18: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
+	145, // 18: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
 	43,  // 19: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
 	45,  // 20: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
 	44,  // 21: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
@@ -14801,7 +14877,7 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	46,  // 23: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
 	48,  // 24: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
 	48,  // 25: dona.v1.TrafficSplit.shares:type_name -> dona.v1.VariantShare
-	145, // 26: dona.v1.TrafficSplit.boundaries:type_name -> dona.v1.TrafficSplit.Boundary
+	146, // 26: dona.v1.TrafficSplit.boundaries:type_name -> dona.v1.TrafficSplit.Boundary
 	56,  // 27: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
 	0,   // 28: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
 	52,  // 29: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
@@ -14831,15 +14907,15 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	67,  // 53: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
 	67,  // 54: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
 	69,  // 55: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	136, // 56: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	137, // 56: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
 	1,   // 57: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
 	11,  // 58: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
 	80,  // 59: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
 	79,  // 60: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
 	46,  // 61: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
 	78,  // 62: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
-	156, // 63: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
-	157, // 64: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	157, // 63: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
+	158, // 64: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
 	12,  // 65: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
 	13,  // 66: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
 	15,  // 67: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
@@ -14853,146 +14929,147 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	16,  // 75: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
 	82,  // 76: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
 	82,  // 77: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
-	142, // 78: dona.v1.RolloutStatus.tests:type_name -> dona.v1.TestSummary
+	143, // 78: dona.v1.RolloutStatus.tests:type_name -> dona.v1.TestSummary
 	18,  // 79: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
-	146, // 80: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
-	147, // 81: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
+	147, // 80: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
+	148, // 81: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
 	20,  // 82: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
 	2,   // 83: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
 	21,  // 84: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
-	148, // 85: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	149, // 86: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	150, // 87: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	151, // 88: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	149, // 85: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	150, // 86: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	151, // 87: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	152, // 88: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
 	22,  // 89: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
 	77,  // 90: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
 	22,  // 91: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
 	23,  // 92: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
 	50,  // 93: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	157, // 94: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	157, // 95: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	158, // 94: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	158, // 95: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
 	38,  // 96: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
 	83,  // 97: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
 	88,  // 98: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
 	94,  // 99: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	113, // 100: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	114, // 101: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	117, // 102: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	112, // 103: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	111, // 104: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	109, // 105: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	152, // 106: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	114, // 100: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	115, // 101: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	118, // 102: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	113, // 103: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	112, // 104: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	110, // 105: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	153, // 106: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
 	44,  // 107: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	105, // 108: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	106, // 108: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
 	100, // 109: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
 	49,  // 110: dona.v1.StatusReply.traffic:type_name -> dona.v1.TrafficSplit
-	103, // 111: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
+	104, // 111: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
 	44,  // 112: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
-	153, // 113: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
-	104, // 114: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
-	101, // 115: dona.v1.ConnectionStatus.last_switch:type_name -> dona.v1.PrimarySwitch
-	102, // 116: dona.v1.PrimarySwitch.unfenced:type_name -> dona.v1.UnfencedEndpoint
-	24,  // 117: dona.v1.Primary.state:type_name -> dona.v1.Primary.State
-	44,  // 118: dona.v1.Primary.endpoint:type_name -> dona.v1.Endpoint
-	106, // 119: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	107, // 120: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	108, // 121: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	110, // 122: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	25,  // 123: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	50,  // 124: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	157, // 125: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	157, // 126: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 127: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	75,  // 128: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	114, // 129: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	90,  // 130: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	92,  // 131: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	127, // 132: dona.v1.AttestationRequest.more:type_name -> dona.v1.AttestationRequest
-	128, // 133: dona.v1.AttestationReply.more:type_name -> dona.v1.AttestationReply
-	132, // 134: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	132, // 135: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	132, // 136: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	132, // 137: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	132, // 138: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	132, // 139: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	132, // 140: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	67,  // 141: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	131, // 142: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	130, // 143: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
-	33,  // 144: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
-	132, // 145: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
-	137, // 146: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
-	4,   // 147: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	134, // 148: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	134, // 149: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	133, // 150: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	134, // 151: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	134, // 152: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	135, // 153: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	4,   // 154: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	3,   // 155: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
-	138, // 156: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
-	137, // 157: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
-	26,  // 158: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
-	140, // 159: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
-	141, // 160: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
-	27,  // 161: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
-	28,  // 162: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
-	48,  // 163: dona.v1.TrafficSplit.Boundary.shares:type_name -> dona.v1.VariantShare
-	19,  // 164: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
-	30,  // 165: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	37,  // 166: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	59,  // 167: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	115, // 168: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	34,  // 169: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	57,  // 170: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	77,  // 171: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	81,  // 172: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	47,  // 173: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	89,  // 174: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	91,  // 175: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	93,  // 176: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	95,  // 177: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	96,  // 178: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	97,  // 179: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	98,  // 180: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	98,  // 181: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	125, // 182: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	118, // 183: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	120, // 184: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	122, // 185: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	123, // 186: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	124, // 187: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	127, // 188: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	36,  // 189: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	38,  // 190: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	76,  // 191: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	116, // 192: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	35,  // 193: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	29,  // 194: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	29,  // 195: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	83,  // 196: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	29,  // 197: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	90,  // 198: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	92,  // 199: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	94,  // 200: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	29,  // 201: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	29,  // 202: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	29,  // 203: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	99,  // 204: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	99,  // 205: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	126, // 206: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	119, // 207: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	121, // 208: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	29,  // 209: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	29,  // 210: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	29,  // 211: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	128, // 212: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	189, // [189:213] is the sub-list for method output_type
-	165, // [165:189] is the sub-list for method input_type
-	165, // [165:165] is the sub-list for extension type_name
-	165, // [165:165] is the sub-list for extension extendee
-	0,   // [0:165] is the sub-list for field type_name
+	154, // 113: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
+	105, // 114: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
+	102, // 115: dona.v1.ConnectionStatus.last_switch:type_name -> dona.v1.PrimarySwitch
+	101, // 116: dona.v1.ConnectionStatus.primary_checks:type_name -> dona.v1.PrimaryCheck
+	103, // 117: dona.v1.PrimarySwitch.unfenced:type_name -> dona.v1.UnfencedEndpoint
+	24,  // 118: dona.v1.Primary.state:type_name -> dona.v1.Primary.State
+	44,  // 119: dona.v1.Primary.endpoint:type_name -> dona.v1.Endpoint
+	107, // 120: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	108, // 121: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	109, // 122: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	111, // 123: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	25,  // 124: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	50,  // 125: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	158, // 126: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	158, // 127: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 128: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	75,  // 129: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	115, // 130: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	90,  // 131: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	92,  // 132: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	128, // 133: dona.v1.AttestationRequest.more:type_name -> dona.v1.AttestationRequest
+	129, // 134: dona.v1.AttestationReply.more:type_name -> dona.v1.AttestationReply
+	133, // 135: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	133, // 136: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	133, // 137: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	133, // 138: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	133, // 139: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	133, // 140: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	133, // 141: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	67,  // 142: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	132, // 143: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	131, // 144: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	33,  // 145: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
+	133, // 146: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
+	138, // 147: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
+	4,   // 148: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	135, // 149: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	135, // 150: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	134, // 151: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	135, // 152: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	135, // 153: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	136, // 154: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	4,   // 155: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	3,   // 156: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
+	139, // 157: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
+	138, // 158: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
+	26,  // 159: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
+	141, // 160: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
+	142, // 161: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
+	27,  // 162: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
+	28,  // 163: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
+	48,  // 164: dona.v1.TrafficSplit.Boundary.shares:type_name -> dona.v1.VariantShare
+	19,  // 165: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
+	30,  // 166: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	37,  // 167: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	59,  // 168: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	116, // 169: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	34,  // 170: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	57,  // 171: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	77,  // 172: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	81,  // 173: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	47,  // 174: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	89,  // 175: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	91,  // 176: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	93,  // 177: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	95,  // 178: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	96,  // 179: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	97,  // 180: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	98,  // 181: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	98,  // 182: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	126, // 183: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	119, // 184: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	121, // 185: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	123, // 186: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	124, // 187: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	125, // 188: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	128, // 189: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	36,  // 190: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	38,  // 191: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	76,  // 192: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	117, // 193: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	35,  // 194: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	29,  // 195: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	29,  // 196: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	83,  // 197: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	29,  // 198: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	90,  // 199: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	92,  // 200: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	94,  // 201: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	29,  // 202: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	29,  // 203: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	29,  // 204: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	99,  // 205: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	99,  // 206: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	127, // 207: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	120, // 208: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	122, // 209: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	29,  // 210: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	29,  // 211: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	29,  // 212: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	129, // 213: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	190, // [190:214] is the sub-list for method output_type
+	166, // [166:190] is the sub-list for method input_type
+	166, // [166:166] is the sub-list for extension type_name
+	166, // [166:166] is the sub-list for extension extendee
+	0,   // [0:166] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -15013,14 +15090,14 @@ func file_dona_v1_control_proto_init() {
 	file_dona_v1_control_proto_msgTypes[48].OneofWrappers = []any{}
 	file_dona_v1_control_proto_msgTypes[64].OneofWrappers = []any{}
 	file_dona_v1_control_proto_msgTypes[68].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[82].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[83].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
 			NumEnums:      29,
-			NumMessages:   125,
+			NumMessages:   126,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -328,7 +328,8 @@ type ControlPlaneClient interface {
 	//   weights; plaintext is false while an endpoint without mTLS has traffic; primary is not
 	//   an eligible TCP endpoint that the callers may use, or would give the callers outside
 	//   every boundary another primary than a boundary has; strategy is set for a TCP service
-	//   with both a primary and a replica.
+	//   with both a primary and a replica; primary fails the service's probe; primary_by_probe
+	//   is set or its probe changes, and not exactly the present primaries pass that probe.
 	// - RESOURCE_EXHAUSTED: the snapshot size or service limit is reached.
 	// - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
 	//   configuration.
@@ -1014,7 +1015,8 @@ type ControlPlaneServer interface {
 	//   weights; plaintext is false while an endpoint without mTLS has traffic; primary is not
 	//   an eligible TCP endpoint that the callers may use, or would give the callers outside
 	//   every boundary another primary than a boundary has; strategy is set for a TCP service
-	//   with both a primary and a replica.
+	//   with both a primary and a replica; primary fails the service's probe; primary_by_probe
+	//   is set or its probe changes, and not exactly the present primaries pass that probe.
 	// - RESOURCE_EXHAUSTED: the snapshot size or service limit is reached.
 	// - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
 	//   configuration.

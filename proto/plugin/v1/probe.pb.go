@@ -35,9 +35,12 @@ type CheckRequest struct {
 	Timeout         *durationpb.Duration `protobuf:"bytes,7,opt,name=timeout,proto3" json:"timeout,omitempty"`                                       // a later success is rejected
 	ExpectStatus    []uint32             `protobuf:"varint,8,rep,packed,name=expect_status,json=expectStatus,proto3" json:"expect_status,omitempty"` // HTTP statuses that count as success; empty = 200 to 399
 	// Of the endpoint. Empty for a proxy.
-	Service       string            `protobuf:"bytes,9,opt,name=service,proto3" json:"service,omitempty"`
-	Variant       string            `protobuf:"bytes,10,opt,name=variant,proto3" json:"variant,omitempty"`
-	Labels        map[string]string `protobuf:"bytes,11,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Service string            `protobuf:"bytes,9,opt,name=service,proto3" json:"service,omitempty"`
+	Variant string            `protobuf:"bytes,10,opt,name=variant,proto3" json:"variant,omitempty"`
+	Labels  map[string]string `protobuf:"bytes,11,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// If it is set, endpoint_address is a loopback address that the host forwards over mTLS, during
+	// this check only, to the TCP endpoint that is registered at this host:port.
+	ForwardedTo   string `protobuf:"bytes,12,opt,name=forwarded_to,json=forwardedTo,proto3" json:"forwarded_to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -149,6 +152,13 @@ func (x *CheckRequest) GetLabels() map[string]string {
 	return nil
 }
 
+func (x *CheckRequest) GetForwardedTo() string {
+	if x != nil {
+		return x.ForwardedTo
+	}
+	return ""
+}
+
 type CheckReply struct {
 	state      protoimpl.MessageState      `protogen:"open.v1"`
 	Result     v1.HealthObservation_Result `protobuf:"varint,1,opt,name=result,proto3,enum=controlplane.v1.HealthObservation_Result" json:"result,omitempty"`
@@ -254,7 +264,7 @@ var File_plugin_v1_probe_proto protoreflect.FileDescriptor
 
 const file_plugin_v1_probe_proto_rawDesc = "" +
 	"\n" +
-	"\x15plugin/v1/probe.proto\x12\tplugin.v1\x1a\"controlplane/v1/controlplane.proto\x1a\x1egoogle/protobuf/duration.proto\"\x90\x04\n" +
+	"\x15plugin/v1/probe.proto\x12\tplugin.v1\x1a\"controlplane/v1/controlplane.proto\x1a\x1egoogle/protobuf/duration.proto\"\xb3\x04\n" +
 	"\fCheckRequest\x12\x1f\n" +
 	"\vinstance_id\x18\x01 \x01(\tR\n" +
 	"instanceId\x12,\n" +
@@ -270,7 +280,8 @@ const file_plugin_v1_probe_proto_rawDesc = "" +
 	"\aservice\x18\t \x01(\tR\aservice\x12\x18\n" +
 	"\avariant\x18\n" +
 	" \x01(\tR\avariant\x12;\n" +
-	"\x06labels\x18\v \x03(\v2#.plugin.v1.CheckRequest.LabelsEntryR\x06labels\x1a9\n" +
+	"\x06labels\x18\v \x03(\v2#.plugin.v1.CheckRequest.LabelsEntryR\x06labels\x12!\n" +
+	"\fforwarded_to\x18\f \x01(\tR\vforwardedTo\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8d\x03\n" +

@@ -1041,6 +1041,177 @@ func (x *Checker) GetDetectsProtocol() bool {
 	return false
 }
 
+// primary-checks/<service>: what all hosts have found while the service's primaries follow its
+// probe. Index primary-checks: those services. Times are by the store's clock. Soft.
+type PrimaryChecks struct {
+	state         protoimpl.MessageState      `protogen:"open.v1"`
+	Probe         []byte                      `protobuf:"bytes,1,opt,name=probe,proto3" json:"probe,omitempty"`                                                                                   // the digest of the probe and its configuration
+	Endpoints     map[string]*PrimaryEvidence `protobuf:"bytes,2,rep,name=endpoints,proto3" json:"endpoints,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by ID
+	TroubledMs    int64                       `protobuf:"varint,3,opt,name=troubled_ms,json=troubledMs,proto3" json:"troubled_ms,omitempty"`                                                      // since when the probe selects no primary for some callers; 0 = it does
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PrimaryChecks) Reset() {
+	*x = PrimaryChecks{}
+	mi := &file_state_v1_check_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PrimaryChecks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PrimaryChecks) ProtoMessage() {}
+
+func (x *PrimaryChecks) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_check_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PrimaryChecks.ProtoReflect.Descriptor instead.
+func (*PrimaryChecks) Descriptor() ([]byte, []int) {
+	return file_state_v1_check_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *PrimaryChecks) GetProbe() []byte {
+	if x != nil {
+		return x.Probe
+	}
+	return nil
+}
+
+func (x *PrimaryChecks) GetEndpoints() map[string]*PrimaryEvidence {
+	if x != nil {
+		return x.Endpoints
+	}
+	return nil
+}
+
+func (x *PrimaryChecks) GetTroubledMs() int64 {
+	if x != nil {
+		return x.TroubledMs
+	}
+	return 0
+}
+
+type PrimaryEvidence struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Address   string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`                       // results for another address do not count
+	Reason    string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`                         // the result of the latest check
+	StartedMs int64                  `protobuf:"varint,3,opt,name=started_ms,json=startedMs,proto3" json:"started_ms,omitempty"` // of the latest check to which the endpoint responded
+	// The present run of responses with one result: when its first and last checks ended.
+	Passed        bool  `protobuf:"varint,4,opt,name=passed,proto3" json:"passed,omitempty"`
+	FirstMs       int64 `protobuf:"varint,5,opt,name=first_ms,json=firstMs,proto3" json:"first_ms,omitempty"`
+	LastMs        int64 `protobuf:"varint,6,opt,name=last_ms,json=lastMs,proto3" json:"last_ms,omitempty"`
+	ExpiresMs     int64 `protobuf:"varint,7,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`    // when that run is no longer fresh
+	WasReplica    bool  `protobuf:"varint,8,opt,name=was_replica,json=wasReplica,proto3" json:"was_replica,omitempty"` // it has responded and failed for a while, since it last was a primary
+	Rival         bool  `protobuf:"varint,9,opt,name=rival,proto3" json:"rival,omitempty"`                             // without was_replica, it has passed at the same time as the primary
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PrimaryEvidence) Reset() {
+	*x = PrimaryEvidence{}
+	mi := &file_state_v1_check_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PrimaryEvidence) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PrimaryEvidence) ProtoMessage() {}
+
+func (x *PrimaryEvidence) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_check_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PrimaryEvidence.ProtoReflect.Descriptor instead.
+func (*PrimaryEvidence) Descriptor() ([]byte, []int) {
+	return file_state_v1_check_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *PrimaryEvidence) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *PrimaryEvidence) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *PrimaryEvidence) GetStartedMs() int64 {
+	if x != nil {
+		return x.StartedMs
+	}
+	return 0
+}
+
+func (x *PrimaryEvidence) GetPassed() bool {
+	if x != nil {
+		return x.Passed
+	}
+	return false
+}
+
+func (x *PrimaryEvidence) GetFirstMs() int64 {
+	if x != nil {
+		return x.FirstMs
+	}
+	return 0
+}
+
+func (x *PrimaryEvidence) GetLastMs() int64 {
+	if x != nil {
+		return x.LastMs
+	}
+	return 0
+}
+
+func (x *PrimaryEvidence) GetExpiresMs() int64 {
+	if x != nil {
+		return x.ExpiresMs
+	}
+	return 0
+}
+
+func (x *PrimaryEvidence) GetWasReplica() bool {
+	if x != nil {
+		return x.WasReplica
+	}
+	return false
+}
+
+func (x *PrimaryEvidence) GetRival() bool {
+	if x != nil {
+		return x.Rival
+	}
+	return false
+}
+
 var File_state_v1_check_proto protoreflect.FileDescriptor
 
 const file_state_v1_check_proto_rawDesc = "" +
@@ -1169,7 +1340,28 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"\x06levels\x18\a \x03(\x0e2\x1b.controlplane.v1.CheckLevelR\x06levels\x12\x14\n" +
 	"\x05alarm\x18\b \x01(\tR\x05alarm\x12)\n" +
 	"\x10detects_protocol\x18\n" +
-	" \x01(\bR\x0fdetectsProtocolB\x94\x01\n" +
+	" \x01(\bR\x0fdetectsProtocol\"\xe5\x01\n" +
+	"\rPrimaryChecks\x12\x14\n" +
+	"\x05probe\x18\x01 \x01(\fR\x05probe\x12D\n" +
+	"\tendpoints\x18\x02 \x03(\v2&.state.v1.PrimaryChecks.EndpointsEntryR\tendpoints\x12\x1f\n" +
+	"\vtroubled_ms\x18\x03 \x01(\x03R\n" +
+	"troubledMs\x1aW\n" +
+	"\x0eEndpointsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
+	"\x05value\x18\x02 \x01(\v2\x19.state.v1.PrimaryEvidenceR\x05value:\x028\x01\"\x84\x02\n" +
+	"\x0fPrimaryEvidence\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1d\n" +
+	"\n" +
+	"started_ms\x18\x03 \x01(\x03R\tstartedMs\x12\x16\n" +
+	"\x06passed\x18\x04 \x01(\bR\x06passed\x12\x19\n" +
+	"\bfirst_ms\x18\x05 \x01(\x03R\afirstMs\x12\x17\n" +
+	"\alast_ms\x18\x06 \x01(\x03R\x06lastMs\x12\x1d\n" +
+	"\n" +
+	"expires_ms\x18\a \x01(\x03R\texpiresMs\x12\x1f\n" +
+	"\vwas_replica\x18\b \x01(\bR\n" +
+	"wasReplica\x12\x14\n" +
+	"\x05rival\x18\t \x01(\bR\x05rivalB\x94\x01\n" +
 	"\fcom.state.v1B\n" +
 	"CheckProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
@@ -1185,7 +1377,7 @@ func file_state_v1_check_proto_rawDescGZIP() []byte {
 	return file_state_v1_check_proto_rawDescData
 }
 
-var file_state_v1_check_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_state_v1_check_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_state_v1_check_proto_goTypes = []any{
 	(*Check)(nil),                    // 0: state.v1.Check
 	(*CheckHealth)(nil),              // 1: state.v1.CheckHealth
@@ -1196,34 +1388,39 @@ var file_state_v1_check_proto_goTypes = []any{
 	(*ProxyHealth)(nil),              // 6: state.v1.ProxyHealth
 	(*DeniedTarget)(nil),             // 7: state.v1.DeniedTarget
 	(*Checker)(nil),                  // 8: state.v1.Checker
-	nil,                              // 9: state.v1.Check.LabelsEntry
-	nil,                              // 10: state.v1.CheckGroup.LanesEntry
-	nil,                              // 11: state.v1.CheckCap.RepeatAcceptedMsEntry
-	(v1.CheckLevel)(0),               // 12: controlplane.v1.CheckLevel
-	(v1.Health)(0),                   // 13: controlplane.v1.Health
-	(v1.HealthObservation_Result)(0), // 14: controlplane.v1.HealthObservation.Result
-	(v1.ErrorClass)(0),               // 15: controlplane.v1.ErrorClass
-	(v1.SiteFailure)(0),              // 16: controlplane.v1.SiteFailure
+	(*PrimaryChecks)(nil),            // 9: state.v1.PrimaryChecks
+	(*PrimaryEvidence)(nil),          // 10: state.v1.PrimaryEvidence
+	nil,                              // 11: state.v1.Check.LabelsEntry
+	nil,                              // 12: state.v1.CheckGroup.LanesEntry
+	nil,                              // 13: state.v1.CheckCap.RepeatAcceptedMsEntry
+	nil,                              // 14: state.v1.PrimaryChecks.EndpointsEntry
+	(v1.CheckLevel)(0),               // 15: controlplane.v1.CheckLevel
+	(v1.Health)(0),                   // 16: controlplane.v1.Health
+	(v1.HealthObservation_Result)(0), // 17: controlplane.v1.HealthObservation.Result
+	(v1.ErrorClass)(0),               // 18: controlplane.v1.ErrorClass
+	(v1.SiteFailure)(0),              // 19: controlplane.v1.SiteFailure
 }
 var file_state_v1_check_proto_depIdxs = []int32{
-	9,  // 0: state.v1.Check.labels:type_name -> state.v1.Check.LabelsEntry
-	12, // 1: state.v1.Check.level:type_name -> controlplane.v1.CheckLevel
+	11, // 0: state.v1.Check.labels:type_name -> state.v1.Check.LabelsEntry
+	15, // 1: state.v1.Check.level:type_name -> controlplane.v1.CheckLevel
 	1,  // 2: state.v1.Check.health:type_name -> state.v1.CheckHealth
 	2,  // 3: state.v1.Check.seen:type_name -> state.v1.CheckSeen
-	13, // 4: state.v1.CheckHealth.health:type_name -> controlplane.v1.Health
-	14, // 5: state.v1.CheckSeen.result:type_name -> controlplane.v1.HealthObservation.Result
-	15, // 6: state.v1.CheckSeen.error_class:type_name -> controlplane.v1.ErrorClass
-	10, // 7: state.v1.CheckGroup.lanes:type_name -> state.v1.CheckGroup.LanesEntry
-	11, // 8: state.v1.CheckCap.repeat_accepted_ms:type_name -> state.v1.CheckCap.RepeatAcceptedMsEntry
+	16, // 4: state.v1.CheckHealth.health:type_name -> controlplane.v1.Health
+	17, // 5: state.v1.CheckSeen.result:type_name -> controlplane.v1.HealthObservation.Result
+	18, // 6: state.v1.CheckSeen.error_class:type_name -> controlplane.v1.ErrorClass
+	12, // 7: state.v1.CheckGroup.lanes:type_name -> state.v1.CheckGroup.LanesEntry
+	13, // 8: state.v1.CheckCap.repeat_accepted_ms:type_name -> state.v1.CheckCap.RepeatAcceptedMsEntry
 	7,  // 9: state.v1.ProxyHealth.denied:type_name -> state.v1.DeniedTarget
-	16, // 10: state.v1.DeniedTarget.site_failure:type_name -> controlplane.v1.SiteFailure
-	12, // 11: state.v1.Checker.levels:type_name -> controlplane.v1.CheckLevel
-	4,  // 12: state.v1.CheckGroup.LanesEntry.value:type_name -> state.v1.CheckLane
-	13, // [13:13] is the sub-list for method output_type
-	13, // [13:13] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	19, // 10: state.v1.DeniedTarget.site_failure:type_name -> controlplane.v1.SiteFailure
+	15, // 11: state.v1.Checker.levels:type_name -> controlplane.v1.CheckLevel
+	14, // 12: state.v1.PrimaryChecks.endpoints:type_name -> state.v1.PrimaryChecks.EndpointsEntry
+	4,  // 13: state.v1.CheckGroup.LanesEntry.value:type_name -> state.v1.CheckLane
+	10, // 14: state.v1.PrimaryChecks.EndpointsEntry.value:type_name -> state.v1.PrimaryEvidence
+	15, // [15:15] is the sub-list for method output_type
+	15, // [15:15] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_check_proto_init() }
@@ -1237,7 +1434,7 @@ func file_state_v1_check_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_check_proto_rawDesc), len(file_state_v1_check_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1184,6 +1184,7 @@ type TcpRule struct {
 	// With balanced: the endpoints that are registered as replicas get the connections, and the others none.
 	BalancesReplicas bool            `protobuf:"varint,8,opt,name=balances_replicas,json=balancesReplicas,proto3" json:"balances_replicas,omitempty"`
 	Outside          TcpRule_Outside `protobuf:"varint,9,opt,name=outside,proto3,enum=state.v1.TcpRule_Outside" json:"outside,omitempty"`
+	PrimaryProbe     []byte          `protobuf:"bytes,15,opt,name=primary_probe,json=primaryProbe,proto3" json:"primary_probe,omitempty"`           // with by_probe: the digest of the probe that only the primaries have passed
 	RequiresSharing  bool            `protobuf:"varint,10,opt,name=requires_sharing,json=requiresSharing,proto3" json:"requires_sharing,omitempty"` // without a sharing rule it admits nobody; absent until the upgrade from 0.10.0 has given it one
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -1280,6 +1281,13 @@ func (x *TcpRule) GetOutside() TcpRule_Outside {
 		return x.Outside
 	}
 	return TcpRule_OUTSIDE_UNSPECIFIED
+}
+
+func (x *TcpRule) GetPrimaryProbe() []byte {
+	if x != nil {
+		return x.PrimaryProbe
+	}
+	return nil
 }
 
 func (x *TcpRule) GetRequiresSharing() bool {
@@ -3204,8 +3212,11 @@ type Policy struct {
 	RuleMs           int64  `protobuf:"varint,3,opt,name=rule_ms,json=ruleMs,proto3" json:"rule_ms,omitempty"`                   // its time, by the store's clock
 	ExceptionMs      int64  `protobuf:"varint,4,opt,name=exception_ms,json=exceptionMs,proto3" json:"exception_ms,omitempty"`    // when cross_boundary last changed
 	HoldDisabled     bool   `protobuf:"varint,5,opt,name=hold_disabled,json=holdDisabled,proto3" json:"hold_disabled,omitempty"` // a user has set hold_new_variants to false, which is also its value when unset
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The digest of the probe and its configuration, if an admin has set both. A host of an earlier
+	// release would keep a flag when a deployer changes them.
+	AdminProbe    []byte `protobuf:"bytes,6,opt,name=admin_probe,json=adminProbe,proto3" json:"admin_probe,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Policy) Reset() {
@@ -3271,6 +3282,13 @@ func (x *Policy) GetHoldDisabled() bool {
 		return x.HoldDisabled
 	}
 	return false
+}
+
+func (x *Policy) GetAdminProbe() []byte {
+	if x != nil {
+		return x.AdminProbe
+	}
+	return nil
 }
 
 // svc/<service>/plan: what the strategy compiled last and the host accepted.
@@ -3754,7 +3772,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\aawaited\x18\x04 \x01(\bR\aawaited\"_\n" +
 	"\rPlaintextRule\x123\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1d.dona.v1.CallerList.PlaintextR\x05state\x12\x19\n" +
-	"\bby_admin\x18\x02 \x01(\bR\abyAdmin\"\xa5\x04\n" +
+	"\bby_admin\x18\x02 \x01(\bR\abyAdmin\"\xca\x04\n" +
 	"\aTcpRule\x12>\n" +
 	"\tprimaries\x18\x01 \x03(\v2 .state.v1.TcpRule.PrimariesEntryR\tprimaries\x12\x16\n" +
 	"\x06manual\x18\x02 \x01(\bR\x06manual\x12\x18\n" +
@@ -3764,7 +3782,8 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\bby_probe\x18\x06 \x01(\bR\abyProbe\x12\x12\n" +
 	"\x04lost\x18\a \x01(\bR\x04lost\x12+\n" +
 	"\x11balances_replicas\x18\b \x01(\bR\x10balancesReplicas\x123\n" +
-	"\aoutside\x18\t \x01(\x0e2\x19.state.v1.TcpRule.OutsideR\aoutside\x12)\n" +
+	"\aoutside\x18\t \x01(\x0e2\x19.state.v1.TcpRule.OutsideR\aoutside\x12#\n" +
+	"\rprimary_probe\x18\x0f \x01(\fR\fprimaryProbe\x12)\n" +
 	"\x10requires_sharing\x18\n" +
 	" \x01(\bR\x0frequiresSharing\x1aW\n" +
 	"\x0ePrimariesEntry\x12\x10\n" +
@@ -3980,13 +3999,15 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\n" +
 	"rollout_id\x18\x02 \x01(\tR\trolloutId\x12\x19\n" +
 	"\bsince_ms\x18\x03 \x01(\x03R\asinceMs\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xc7\x01\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xe8\x01\n" +
 	"\x06Policy\x12.\n" +
 	"\x06policy\x18\x01 \x01(\v2\x16.dona.v1.ServicePolicyR\x06policy\x12,\n" +
 	"\x12rule_after_version\x18\x02 \x01(\x04R\x10ruleAfterVersion\x12\x17\n" +
 	"\arule_ms\x18\x03 \x01(\x03R\x06ruleMs\x12!\n" +
 	"\fexception_ms\x18\x04 \x01(\x03R\vexceptionMs\x12#\n" +
-	"\rhold_disabled\x18\x05 \x01(\bR\fholdDisabled\"^\n" +
+	"\rhold_disabled\x18\x05 \x01(\bR\fholdDisabled\x12\x1f\n" +
+	"\vadmin_probe\x18\x06 \x01(\fR\n" +
+	"adminProbe\"^\n" +
 	"\tPlanState\x12!\n" +
 	"\x04plan\x18\x01 \x01(\v2\r.dona.v1.PlanR\x04plan\x12\x12\n" +
 	"\x04note\x18\x02 \x01(\tR\x04note\x12\x1a\n" +
