@@ -111,7 +111,7 @@ func (h *Host) storeAlarms() (lines []string) {
 	case state == "ready":
 		lines = h.waiting()
 	case strings.HasPrefix(state, replication.State):
-		lines = []string{"the store has too few replicas: rollbacks and kill switches apply but are not replicated, and other changes are rejected; start the missing Redis nodes"}
+		lines = []string{"the store has too few replicas: rollbacks, kill switches, revocations, sharing lists and switches of a primary apply but are not replicated, and other changes are rejected; start the missing Redis nodes"}
 	}
 	return append(lines, h.store.Alarms()...)
 }

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 
+	"github.com/dodona-project/dodona/host/store/replication"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -30,6 +31,7 @@ func (s *HostAdmin) RevokeIdentity(ctx context.Context, req *donav1.RevokeIdenti
 	if err != nil {
 		return nil, err
 	}
+	ctx = replication.Optional(ctx) // after a failover, the hosts restore it from their copies of the rules
 	info, err := issuer.Revoke(ctx, actor(ctx), req.SpiffeId, req.Reason)
 	if err != nil {
 		return nil, err

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -27,6 +28,18 @@ func (n *Node) LastRestore(tx store.ReadTx) (Restore, error) {
 		r.Since = time.UnixMilli(record.SinceMs)
 	}
 	return r, err
+}
+
+// LastLoss returns the time of the latest restore or adoption, or zero, and whether that awaits its release.
+func LastLoss(tx store.ReadTx) (since time.Time, pending bool, err error) {
+	var restored statev1.Restored
+	var adopted statev1.Adopted
+	_, restoredErr := store.Load(tx, restoredKey, &restored)
+	_, adoptedErr := store.Load(tx, adoptedKey, &adopted)
+	if err := cmp.Or(restoredErr, adoptedErr); err != nil || restored.SinceMs == 0 {
+		return time.Time{}, false, corruption.Ignore(err)
+	}
+	return time.UnixMilli(restored.SinceMs), restored.Unconfirmed || adopted.Held, nil
 }
 
 func loadRestored(tx store.ReadTx) (*statev1.Restored, error) {

@@ -18,6 +18,7 @@ import (
 	"github.com/dodona-project/dodona/host/planner"
 	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/replication"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
@@ -42,6 +43,11 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 	}
 	if ChangesRule(req) {
 		ctx = store.WithPriority(ctx, store.Critical)
+	}
+	// The replica of the store may have failed together with the database. After a failover, the hosts
+	// restore the switch from their copies of the rules, which lack most other settings.
+	if proto.Equal(req, &donav1.SetServicePolicyRequest{Service: req.Service, Primary: req.Primary, PrimaryFor: req.PrimaryFor}) {
+		ctx = replication.Optional(ctx)
 	}
 	return p.store.Update(ctx, store.Hard, func(tx store.Tx) error {
 		if err := p.putPolicy(tx, actor, req, away); err != nil {

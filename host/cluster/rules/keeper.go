@@ -96,6 +96,9 @@ func (k *Keeper) syncEpoch(ctx context.Context) error {
 	if err := addEndedTokens(ctx, k.o.Store, k.o.Kinds, k.o.Copy); err != nil {
 		return err
 	}
+	if err := k.distrust(ctx, epoch); err != nil {
+		return err
+	}
 	keys, err := differing(ctx, k.o.Store, k.o.Copy)
 	if err == nil {
 		err = k.yieldToEarlierRelease(ctx, keys)

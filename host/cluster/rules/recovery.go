@@ -173,7 +173,8 @@ func (k *Keeper) review(tx store.ReadTx) (warnings, missing []string, err error)
 			restored = append(restored, k.o.Kinds.describe(key, rule))
 		}
 	}
-	return k.o.Copy.summarize("no copy of the rules survived on the running hosts", currentMS, restored), missing, nil
+	advice, err := k.o.Kinds.advice(tx)
+	return append(k.o.Copy.summarize("no copy of the rules survived on the running hosts", currentMS, restored), advice...), missing, err
 }
 
 func (c *Copy) summarize(noCopy string, currentMS int64, restored []string) (warnings []string) {
@@ -221,6 +222,14 @@ func Preview(ctx context.Context, st store.Store, kinds Kinds, c *Copy) ([]strin
 	if err != nil {
 		return nil, err
 	}
+	var advice []string
+	err = st.View(ctx, func(tx store.ReadTx) (err error) {
+		advice, err = kinds.advice(tx)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
 	all, err := compareAll(ctx, st, kinds, c, keys)
 	var restored []string
 	for _, result := range all {
@@ -229,7 +238,7 @@ func Preview(ctx context.Context, st store.Store, kinds Kinds, c *Copy) ([]strin
 		}
 	}
 	currentMS, _ := c.current()
-	return c.summarize("no copy of the rules survived in "+c.file, currentMS, restored), err
+	return append(c.summarize("no copy of the rules survived in "+c.file, currentMS, restored), advice...), err
 }
 
 type filesKey struct{}

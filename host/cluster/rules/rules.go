@@ -61,6 +61,12 @@ type Kind struct {
 	Revokes bool
 	// Unrestricts reports whether a change drops a restriction by omitting it. Optional.
 	Unrestricts func(old, next *Rule) bool
+	// Rank returns a number that orders a rule's values regardless of their times, or 0. Optional.
+	Rank func(*Rule) uint64
+	// Distrust withdraws what a loss of data may have made harmful, if no copy survived. Optional.
+	Distrust func(tx store.Tx, subject string, loss time.Time) error
+	// Advise returns what an admin must check in a recovered store, or "". Optional.
+	Advise func(tx store.ReadTx, subject string) (string, error)
 
 	// Lifetime is set instead of Read for a token, whose only rule is that it stays deleted. It
 	// returns zero times for a corrupt record.
@@ -177,8 +183,9 @@ func (kinds Kinds) compare(tx store.ReadTx, key string, copied []*Rule) (c compa
 		c.rules = stamp
 		return c, corruption.Ignore(err)
 	}
-	copied = newest(stamp, copied)
 	c.found = stored
+	stored, copied = kind.retime(stored, stamp, copied)
+	copied = newest(stamp, copied)
 	isGone := (kind.Lifetime != nil || kind.Hides) && !record.Exists()
 	for _, name := range names(stored, copied) {
 		rule, known := find(stored, name), find(copied, name)
@@ -199,6 +206,27 @@ func (kinds Kinds) compare(tx store.ReadTx, key string, copied []*Rule) (c compa
 	c.rules = unexpired(c.rules)
 	c.stale = !equal(c.rules, stamp)
 	return c, nil
+}
+
+// retime makes a rule with a higher rank the later one. A stored rule needs a stamp for that, because
+// a registration may have written it to a store that had lost data.
+func (k *Kind) retime(stored, stamp, copied []*Rule) (_, _ []*Rule) {
+	if k.Rank == nil {
+		return stored, copied
+	}
+	for _, known := range copied {
+		rule := find(stored, known.Name)
+		if rule == nil || k.Rank(rule) == 0 || k.Rank(known) == 0 {
+			continue
+		}
+		switch order := cmp.Compare(k.Rank(known), k.Rank(rule)); {
+		case order > 0 && known.ChangedMs <= rule.ChangedMs:
+			copied = newest([]*Rule{newRule(known.Name, known.Value, rule.ChangedMs+1)}, copied)
+		case order < 0 && known.ChangedMs >= rule.ChangedMs && rule == find(stamp, rule.Name):
+			stored = newest([]*Rule{newRule(rule.Name, rule.Value, known.ChangedMs+1)}, stored)
+		}
+	}
+	return stored, copied
 }
 
 // load returns a record and its stamp.

@@ -7,7 +7,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/cluster/rules"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
@@ -22,7 +21,17 @@ const (
 
 // Rules lets the hosts keep a copy of each service's plaintext setting and primaries.
 func (m *Manager) Rules() rules.Kind {
-	return rules.Kind{Key: Key("*"), Subjects: m.services.List, Read: readConnections, Restore: m.restore, Describe: describeConnections}
+	return rules.Kind{
+		Key: Key("*"), Subjects: m.services.List, Read: readConnections, Restore: m.restore, Describe: describeConnections,
+		Rank: epochOf, Distrust: m.distrust, Advise: m.advise,
+	}
+}
+
+// epochOf orders the choices of a primary as callers and ports do.
+func epochOf(rule *rules.Rule) uint64 {
+	var record statev1.Connections
+	_ = putRule(&record, rule) // a corrupt value reads as an empty rule
+	return record.Tcp.GetEpoch()
 }
 
 // readConnections gives the rules no time. What a registration decides in a store that has lost
@@ -68,17 +77,19 @@ func (m *Manager) restore(tx store.Tx, actor, service string, lost []*rules.Rule
 			return err
 		}
 	}
-	if proto.Equal(before.Plaintext, record.Plaintext) {
-		err = c.save(record)
-	} else {
+	sameTCP := proto.Equal(before.Tcp, record.Tcp)
+	if !sameTCP {
+		if err := c.saveRecovered(record); err != nil {
+			return err
+		}
+	}
+	if !proto.Equal(before.Plaintext, record.Plaintext) {
 		err = c.putPlaintext(record, record.Plaintext, actor, rules.RestoreReason)
 	}
-	if err != nil || proto.Equal(before.Tcp, record.Tcp) {
+	if err != nil || sameTCP {
 		return err
 	}
-	return m.audit.Append(tx, service, audit.Entry{Kind: "primary.set", Actor: actor, Detail: map[string]string{
-		"endpoint_id": audit.Value(allPrimaries(record.Tcp)), "previous": audit.Value(allPrimaries(before.Tcp)), "reason": rules.RestoreReason,
-	}})
+	return c.auditRecovered(actor, allPrimaries(record.Tcp), allPrimaries(before.Tcp), rules.RestoreReason)
 }
 
 // allPrimaries returns their IDs, sorted.
