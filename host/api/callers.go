@@ -65,6 +65,9 @@ func (s *sharingServer) WatchCallers(req *donav1.WatchCallersRequest, stream don
 		revoked := s.revoked.Load()
 		list := &donav1.CallerList{Service: req.Service, Consumers: consumersOf(shared), Revoked: revoked.identities, Stale: stale}
 		list.Plaintext, list.HealthRequests = port.Plaintext, port.HealthRequests
+		if req.Tcp {
+			list.Tcp = port.TCP
+		}
 		if !proto.Equal(sent, list) {
 			if err := stream.Send(list); err != nil {
 				return err

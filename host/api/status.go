@@ -107,6 +107,11 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 		if err := addConnectionStatus(tx, built, reply); err != nil {
 			return err
 		}
+		if reply.Connections.GetTcp() {
+			if reply.Connections.LastSwitch, err = s.Plane.Connections.LastSwitch(tx, built.Config.Service); err != nil {
+				return err
+			}
+		}
 		reply.Health, err = callerhealth.Explain(tx, s.Plane, reply)
 		return err
 	})

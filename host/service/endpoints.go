@@ -115,6 +115,8 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 		ExposedAddress: beat.ExposedAddress,
 		LacksMtls:      lacksMTLS,
 		HasTests:       beat.HasTests,
+
+		EnforcesPrimary: beat.Tcp && beat.Mtls && beat.AppliedPrimaries != nil,
 	}
 	same := version != 0 && !damaged && old.Endpoint.Address == beat.Address && old.Endpoint.Variant == beat.Variant &&
 		old.Endpoint.Region == beat.Region && old.Endpoint.Zone == beat.Zone && maps.Equal(old.Labels, beat.Labels)
@@ -146,6 +148,9 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 		}
 	}
 	if err := p.noteRegistration(tx, lease.Scope, previous, was, next); err != nil {
+		return err
+	}
+	if err := p.Connections.Edit(tx, lease.Scope).Confirm(next, beat.AppliedPrimaries); err != nil {
 		return err
 	}
 	if same && unseen(&old, next) {

@@ -43,6 +43,9 @@ func (p *Plane) BeatSteady(tx store.Tx, lease *statev1.Lease, payload proto.Mess
 	if err := connections.NotePlaintextCallers(tx, lease.Scope, beat.PlaintextCallers); err != nil {
 		return false, err
 	}
+	if err := p.Connections.Edit(tx, lease.Scope).Confirm(&old, beat.AppliedPrimaries); err != nil {
+		return false, err
+	}
 	// Most heartbeats change nothing, so compare before copying the record.
 	reported := statev1.EndpointState{
 		Endpoint: old.Endpoint, RegisteredMs: old.RegisteredMs,
@@ -71,7 +74,7 @@ func (p *Plane) BeatSteady(tx store.Tx, lease *statev1.Lease, payload proto.Mess
 // Routine implements [session.SteadyPlane].
 func (p *Plane) Routine(payload proto.Message) bool {
 	beat := payload.(*donav1.EndpointHeartbeat)
-	hasNews := beat.Errors != nil || len(beat.PlaintextCallers) > 0
+	hasNews := beat.Errors != nil || len(beat.PlaintextCallers) > 0 || beat.AppliedPrimaries != nil
 	return !beat.Draining && !beat.Failed && !hasNews
 }
 

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"sync"
+
+	"google.golang.org/protobuf/proto"
 )
 
 // maxRejected is how many rejections are shown for one name.
@@ -158,4 +160,17 @@ func (f *Feeds) Summary(name string) Summary {
 	})
 	s.Rejected = s.Rejected[:min(len(s.Rejected), maxRejected)]
 	return s
+}
+
+// Current returns the newest snapshot of name, or nil unless a client watches it here.
+func (f *Feeds) Current(name string) proto.Message {
+	fd, _ := f.lookup(name)
+	if fd == nil {
+		return nil
+	}
+	current := fd.current.Load()
+	if current == nil {
+		return nil
+	}
+	return current.built.Full
 }

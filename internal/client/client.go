@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/client/fence"
 	"github.com/dodona-project/dodona/internal/client/hosts"
 	"github.com/dodona-project/dodona/internal/client/link"
 	"github.com/dodona-project/dodona/internal/client/mtls"
@@ -51,7 +52,8 @@ type Client struct {
 	closed        bool
 	services      map[string]*Service
 	registrations map[*Registration]struct{}
-	gate          *mtls.Gate // nil until the client serves mTLS
+	gate          *mtls.Gate   // nil until the client serves mTLS
+	fence         *fence.Fence // nil unless the gate is that of a TCP endpoint
 }
 
 // host is one address of a control-plane host.

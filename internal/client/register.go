@@ -419,8 +419,10 @@ func (r *Registration) beat(sequence *uint64) *donav1.EndpointHeartbeat {
 	*sequence++
 	e := &r.endpoint
 	var plaintextCallers []string
+	var applied *donav1.PrimaryAssignment
 	if e.MTLS {
 		plaintextCallers = r.client.plaintextCallers()
+		applied = r.client.ownFence().Applied()
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -438,7 +440,8 @@ func (r *Registration) beat(sequence *uint64) *donav1.EndpointHeartbeat {
 		InstanceId: r.instance, Draining: r.draining || r.leaving || r.starting || failed, Failed: failed, Failure: failure,
 		ReleaseId: e.Release, AutoRollout: e.AutoRollout, Reconnected: r.leaseID != "", Rehearse: e.Rehearse, RehearseUrl: e.RehearseURL,
 		Explore: e.Explore, ExplorePages: e.ExplorePages, BakeSeconds: e.BakeSeconds, Inspect: e.Inspect, Errors: r.errorsToSend(*sequence),
-		Mtls: e.MTLS, Tcp: e.TCP, ExposedAddress: e.ExposedAddress, PlaintextCallers: plaintextCallers, HasTests: e.HasTests}
+		Mtls: e.MTLS, Tcp: e.TCP, ExposedAddress: e.ExposedAddress, PlaintextCallers: plaintextCallers, HasTests: e.HasTests,
+		AppliedPrimaries: applied}
 }
 
 // errorsRepeatEvery is how often a stream repeats unchanged error counts, because a host may have lost them.

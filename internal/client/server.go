@@ -50,7 +50,7 @@ func (c *Client) NewServer(config mtls.ServerConfig) (*mtls.Server, error) {
 	if err := config.Check(); err != nil {
 		return nil, err
 	}
-	gate, err := c.openGate()
+	gate, err := c.openGate(false)
 	if err != nil {
 		return nil, fmt.Errorf("serve mTLS: %w", err)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/client/cache"
+	"github.com/dodona-project/dodona/internal/client/fence"
 	"github.com/dodona-project/dodona/internal/client/mtls"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -16,7 +17,8 @@ import (
 const maxCallersRetry = 2 * time.Second
 
 // openGate returns the gate of the client's own service, and starts to watch its list of callers.
-func (c *Client) openGate() (*mtls.Gate, error) {
+// With tcp, that list also feeds c.fence.
+func (c *Client) openGate(tcp bool) (*mtls.Gate, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
@@ -31,8 +33,11 @@ func (c *Client) openGate() (*mtls.Gate, error) {
 	if err != nil {
 		return nil, err
 	}
+	if tcp {
+		c.fence = fence.New(gate.Service, c.opts.Log, c.beatAll)
+	}
 	c.gate = gate
-	watcher := &callersWatcher{client: c, gate: gate}
+	watcher := &callersWatcher{client: c, gate: gate, fence: c.fence}
 	c.work.Go(func() { watcher.run(c.ctx) })
 	return gate, nil
 }
@@ -41,6 +46,7 @@ func (c *Client) openGate() (*mtls.Gate, error) {
 type callersWatcher struct {
 	client  *Client
 	gate    *mtls.Gate
+	fence   *fence.Fence // nil unless the service is TCP
 	disk    cacheWriter
 	problem string // the last one that was logged
 }
@@ -54,7 +60,7 @@ func (w *callersWatcher) run(ctx context.Context) {
 }
 
 func (w *callersWatcher) stream(ctx context.Context, a *attempt) error {
-	stream, err := donav1.NewSharingClient(a.host.conn).WatchCallers(ctx, &donav1.WatchCallersRequest{Service: w.gate.Service})
+	stream, err := donav1.NewSharingClient(a.host.conn).WatchCallers(ctx, &donav1.WatchCallersRequest{Service: w.gate.Service, Tcp: w.fence != nil})
 	if err != nil {
 		return err
 	}
@@ -83,9 +89,16 @@ func (w *callersWatcher) useStale(list *donav1.CallerList, _ *host) {
 }
 
 func (w *callersWatcher) use(list *donav1.CallerList) {
+	if w.fence != nil { // first, because a gate without a list admits nobody
+		list.Tcp = w.fence.Latest(list.Tcp)
+		w.fence.Use(list.Tcp)
+	}
 	w.gate.Use(list)
 	w.gate.Settle()
-	w.save(list)
+	previousGone := w.save(list)
+	if previousGone && w.fence != nil {
+		w.fence.Saved()
+	}
 }
 
 // save reports whether the previous list is gone, so that a restart cannot bring it back.
@@ -108,6 +121,10 @@ func (w *callersWatcher) loadCached() {
 	}
 	list, err := dir.LoadCallers(w.gate.Service)
 	if err == nil {
+		if w.fence != nil {
+			w.fence.Use(list.Tcp)
+			w.fence.Saved()
+		}
 		w.gate.Use(list)
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		w.client.opts.Log.Warn("ignoring an invalid cached list of callers", "error", err)

@@ -145,6 +145,8 @@ type watch struct {
 	closed  bool   // the client closed the latest one itself
 	version uint64 // its snapshot is no older; 0 = it has none
 	stored  uint64 // the version in its record
+
+	primaryEpoch uint64 // the latest that it has confirmed
 }
 
 // New returns a Tracker, which writes nothing until Run.

@@ -227,6 +227,9 @@ func (w *writer) setWatches(c *caller, u update) {
 		if isNews && stored != nil && held.version != 0 {
 			stored.Version, stored.SinceMs = held.version, w.now
 		}
+		if stored != nil {
+			stored.PrimaryEpoch = max(stored.PrimaryEpoch, held.primaryEpoch)
+		}
 	}
 	if c.accounted() || !c.connected() {
 		return

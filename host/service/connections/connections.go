@@ -78,6 +78,9 @@ func (c Editor) loadOrReplace() (*statev1.Connections, error) {
 
 func (c Editor) save(record *statev1.Connections) error {
 	record.Service = c.service
+	if err := c.noteSwitch(record); err != nil {
+		return err
+	}
 	if err := store.Save(c.tx, Key(c.service), record); err != nil {
 		return err
 	}

@@ -13,10 +13,11 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// PortRules say what a service's mTLS ports accept without a certificate.
+// PortRules say what a service's mTLS ports accept, apart from the callers that it is shared with.
 type PortRules struct {
 	Plaintext      donav1.CallerList_Plaintext
 	HealthRequests []*donav1.HealthRequest
+	TCP            *donav1.TcpRoles // also before it is a TCP service
 }
 
 // ProbeNoticeKey is written when a service's probe changes, because the hosts watch only the prefix
@@ -29,7 +30,7 @@ func (m *Manager) PortRules(tx store.ReadTx, service string) (PortRules, error) 
 	record, err := Load(tx, service)
 	served, headErr := m.services.HasServed(tx, service)
 	_, policyErr := stored.LoadDerived(tx, regions.PolicyKey(service), &policy)
-	rules := PortRules{Plaintext: record.Plaintext.GetState()}
+	rules := PortRules{Plaintext: record.Plaintext.GetState(), TCP: tcpRoles(record)}
 	// Its first endpoint with mTLS must know this before it registers, which is when it is stored.
 	if record.Plaintext == nil && served {
 		rules.Plaintext = plaintextAllowed

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/internal/spec/limits"
@@ -44,7 +42,6 @@ func (c Editor) SetPrimary(actor, id, callerRegion string) error {
 	case !stored.Live(e):
 		return primaryError("is %s, which cannot serve; dona status %s shows why", limits.Quote(id), c.service)
 	}
-	before := proto.CloneOf(record)
 	record.Tcp = cmp.Or(record.Tcp, &statev1.TcpRule{Enabled: true, Manual: true})
 	rule, to := record.Tcp, endpointID(e.Endpoint)
 	groups, err := c.groups(rule)
@@ -73,9 +70,7 @@ func (c Editor) SetPrimary(actor, id, callerRegion string) error {
 			return err
 		}
 	}
-	if proto.Equal(before, record) {
-		return nil
-	}
+	rule.Epoch = c.nextEpoch(rule) // even for the stored primary, since callers may know of one that the store has lost
 	if err := c.save(record); err != nil {
 		return err
 	}
