@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"context"
 	"log"
 	"log/slog"
 	"net"
@@ -13,6 +14,7 @@ import (
 	"github.com/dodona-project/dodona/internal/client/hop"
 	"github.com/dodona-project/dodona/internal/client/inflight"
 	"github.com/dodona-project/dodona/internal/client/mtls"
+	"github.com/dodona-project/dodona/internal/process/appdial"
 	"github.com/dodona-project/dodona/internal/protocol"
 )
 
@@ -33,11 +35,12 @@ type Application struct {
 	errorLog     *log.Logger
 }
 
-// NewApplication returns the server at an address. plaintext is as in [Config]. refused is called
-// whenever the server refuses a connection.
-func NewApplication(address string, plaintext func(time.Duration) http.RoundTripper, refused func(), logger *slog.Logger) *Application {
+// NewApplication returns the server at an address, to which dialer connects. plaintext is as in [Config].
+// refused is called whenever the server refuses a connection.
+func NewApplication(address string, dialer *appdial.Dialer, plaintext func(time.Duration) http.RoundTripper, refused func(), logger *slog.Logger) *Application {
 	a := &Application{address: address, refused: refused, errorLog: slog.NewLogLogger(logger.Handler(), slog.LevelDebug)}
-	a.http1, a.http2 = hop.NewLocalTransport(plaintext)
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return dialer.Dial(ctx) }
+	a.http1, a.http2 = hop.NewLocalTransport(dial, plaintext)
 	return a
 }
 

@@ -18,6 +18,7 @@ const acceptPause = 50 * time.Millisecond
 
 // Config is what a [Caller] and a [Server] share.
 type Config struct {
+	DeadPeerTimeout time.Duration // 0 = DefaultDeadPeerTimeout
 	ShutdownTimeout time.Duration // for open connections
 	Log             *slog.Logger
 }

@@ -1,6 +1,7 @@
 package tunnel
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -14,13 +15,13 @@ import (
 )
 
 var (
-	errSwitched = errors.New("an operator has switched the service to another endpoint")
+	errSwitched = errors.New("another endpoint has become the primary")
 
 	connected = inflight.Status{Code: "OK"}
 )
 
 // A Caller connects an application's local connections to a TCP service. Each is one call, which is
-// tracked and reported as a stream of an HTTP service is. It is never tried on another endpoint.
+// tracked and reported as a stream of an HTTP service is. Once accepted, it stays on its endpoint.
 type Caller struct {
 	acceptor
 	service *client.Service
@@ -29,7 +30,7 @@ type Caller struct {
 
 // NewCaller returns a caller of a service.
 func NewCaller(c Config, service *client.Service) *Caller {
-	return &Caller{acceptor: newAcceptor(c), service: service}
+	return &Caller{acceptor: newAcceptor(c), service: service, tunnels: pool{deadPeerTimeout: c.DeadPeerTimeout}}
 }
 
 // Serve returns when ctx has ended, and the connections after it.
@@ -49,17 +50,34 @@ type aborter context.CancelCauseFunc
 
 func (a aborter) Abort(cause error) { a(cause) }
 
+// call tries endpoints until one accepts the connection. Nothing is read from the application before that.
 func (c *Caller) call(ctx context.Context, local plain) error {
 	pick, err := c.pick(ctx)
 	if err != nil {
 		return err
 	}
+	attempts := newFailover(c.service)
+	for {
+		accepted, err := c.callEndpoint(ctx, local, &pick)
+		if accepted {
+			return err
+		}
+		var found bool
+		pick, found = attempts.next(ctx, &pick, err)
+		if !found {
+			return err
+		}
+	}
+}
+
+// callEndpoint ends the pick. If the endpoint accepts the connection, it returns when that has ended.
+func (c *Caller) callEndpoint(ctx context.Context, local plain, pick *client.Pick) (accepted bool, _ error) {
 	defer pick.Cancel() // unless it has been reported
 	e := &pick.Endpoint
 	config, err := c.service.TLSFor(e)
 	if err != nil {
 		c.reportUnroutable()
-		return err
+		return false, err
 	}
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
@@ -68,23 +86,33 @@ func (c *Caller) call(ctx context.Context, local plain) error {
 		Aborter: aborter(abort), StreamMethod: true,
 	}
 	c.service.Calls().Begin(call)
-	remote, release, err := c.connect(ctx, e.Address, config)
+	go c.followPrimary(ctx, e.ID, abort)
+	remote, err := c.connect(ctx, e.Address, config)
+	if err == nil && ctx.Err() != nil {
+		remote.release(false)
+		err = ctx.Err()
+	}
 	if err != nil {
-		c.reportFailure(ctx, &pick, call, err)
-		return fmt.Errorf("endpoint %s: %w", e.Address, mtls.Explain(err, c.service.Name()))
+		c.reportFailure(ctx, pick, call, err)
+		return false, fmt.Errorf("endpoint %s: %w", e.Address, cmp.Or(context.Cause(ctx), mtls.Explain(err, c.service.Name())))
 	}
 	call.Responded(true)
 	call.Established()
-	go c.followPrimary(ctx, e.ID, abort)
 	stop := context.AfterFunc(ctx, func() {
 		local.reset()
 		remote.reset()
 	})
+	unwatch := remote.peer.onDeath(func() { abort(errDeadPeer) })
 	complete := relay(local, remote)
-	release(stop() && complete)
-	result, _ := call.End(inflight.Completed, connected) // a reset is the applications' matter
+	unwatch()
+	remote.release(stop() && complete)
+	ending := inflight.Completed // a reset is the applications' matter
+	if errors.Is(context.Cause(ctx), errDeadPeer) {
+		ending = inflight.Broken
+	}
+	result, _ := call.End(ending, connected)
 	pick.Report(result)
-	return context.Cause(ctx)
+	return true, context.Cause(ctx)
 }
 
 func (c *Caller) pick(ctx context.Context) (client.Pick, error) {
@@ -103,20 +131,42 @@ func (c *Caller) pick(ctx context.Context) (client.Pick, error) {
 	return pick, err
 }
 
-// connect returns the endpoint's side of a connection, and the function that must end its use.
-func (c *Caller) connect(ctx context.Context, address string, config *tls.Config) (_ side, release func(reusable bool), _ error) {
+// A remoteSide is the endpoint's side of a connection.
+type remoteSide struct {
+	side
+	peer    *peerWatch
+	release func(reusable bool) // must end its use
+}
+
+func (c *Caller) connect(ctx context.Context, address string, config *tls.Config) (remoteSide, error) {
 	if config == nil {
-		conn, err := dial(ctx, address)
-		return plain{conn}, func(bool) { _ = conn.Close() }, err
+		return c.connectPlain(ctx, address)
 	}
 	s, err := c.tunnels.open(ctx, address, config)
-	return s, func(reusable bool) {
+	if err != nil {
+		return remoteSide{}, err
+	}
+	release := func(reusable bool) {
 		if reusable {
 			c.tunnels.put(address, s.tunnel)
 		} else {
 			s.close()
 		}
-	}, err
+	}
+	return remoteSide{s, s.peer, release}, nil
+}
+
+func (c *Caller) connectPlain(ctx context.Context, address string) (remoteSide, error) {
+	conn, err := dial(ctx, address)
+	if err != nil {
+		return remoteSide{}, err
+	}
+	peer := watchPeer(conn, c.DeadPeerTimeout)
+	release := func(bool) {
+		peer.stop()
+		_ = conn.Close()
+	}
+	return remoteSide{plain{conn}, peer, release}, nil
 }
 
 // reportFailure blames the endpoint unless the cause is in this process.
@@ -136,16 +186,7 @@ func (c *Caller) reportUnroutable() { c.service.Client().Reporter().Unroutable(c
 // followPrimary aborts a connection when another endpoint takes over. Otherwise a pooled session would
 // keep writing to the former primary.
 func (c *Caller) followPrimary(ctx context.Context, endpoint string, abort context.CancelCauseFunc) {
-	for {
-		changed := c.service.Changed()
-		if primary := c.service.Settings().Connection.GetPrimary(); primary != "" && primary != endpoint {
-			abort(errSwitched)
-			return
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return
-		}
+	if awaitReplaced(ctx, c.service, endpoint) {
+		abort(errSwitched)
 	}
 }

@@ -9,10 +9,12 @@ import (
 	"time"
 )
 
-const maxIdle = 64
+const maxIdle = 64 // for all endpoints of the service
 
 // pool opens the streams of one caller, and keeps its idle tunnels.
 type pool struct {
+	deadPeerTimeout time.Duration
+
 	mu   sync.Mutex
 	idle []*idleTunnel // the latest is last
 }
@@ -31,7 +33,7 @@ func (p *pool) open(ctx context.Context, address string, config *tls.Config) (*s
 		if _, refused := errors.AsType[refusal](err); err == nil || refused {
 			return s, err
 		}
-		p.closeIdle()
+		p.closeWhere(func(t *idleTunnel) bool { return t.address == address })
 	}
 	raw, err := dial(ctx, address)
 	if err != nil {
@@ -46,7 +48,7 @@ func (p *pool) open(ctx context.Context, address string, config *tls.Config) (*s
 		_ = raw.Close()
 		return nil, err
 	}
-	return tunnel{secure: secure, records: records, socket: raw}.open(ctx)
+	return tunnel{secure: secure, records: records, socket: raw, peer: watchPeer(raw, p.deadPeerTimeout)}.open(ctx)
 }
 
 // open closes the tunnel if it fails.
@@ -61,30 +63,50 @@ func (t tunnel) open(ctx context.Context) (*stream, error) {
 	return s, nil
 }
 
-// take closes the tunnels to any other address, because a service has only one endpoint at a time.
+// take returns the latest idle tunnel to an address.
 func (p *pool) take(address string) (_ tunnel, found bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for len(p.idle) > 0 {
-		last := len(p.idle) - 1
-		t := p.idle[last]
-		p.idle = slices.Delete(p.idle, last, last+1)
-		if t.expiry.Stop() && t.address == address {
+	for i, t := range slices.Backward(p.idle) {
+		if t.address == address {
+			p.idle = slices.Delete(p.idle, i, i+1)
+			t.expiry.Stop()
 			return t.tunnel, true
 		}
-		t.close()
 	}
 	return tunnel{}, false
 }
 
+// put closes the oldest tunnel if the pool is full, which may lead to an endpoint that has left.
 func (p *pool) put(address string, t tunnel) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.idle) == maxIdle {
-		t.close()
-		return
+		p.idle[0].discard()
+		p.idle = slices.Delete(p.idle, 0, 1)
 	}
-	p.idle = append(p.idle, &idleTunnel{t, address, time.AfterFunc(callerIdle, t.close)})
+	idle := &idleTunnel{tunnel: t, address: address}
+	idle.expiry = time.AfterFunc(callerIdle, func() {
+		p.closeWhere(func(other *idleTunnel) bool { return other == idle })
+	})
+	p.idle = append(p.idle, idle)
 }
 
-func (p *pool) closeIdle() { p.take("") }
+func (p *pool) closeIdle() { p.closeWhere(func(*idleTunnel) bool { return true }) }
+
+func (p *pool) closeWhere(selected func(*idleTunnel) bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.idle = slices.DeleteFunc(p.idle, func(t *idleTunnel) bool {
+		if !selected(t) {
+			return false
+		}
+		t.discard()
+		return true
+	})
+}
+
+func (t *idleTunnel) discard() {
+	t.expiry.Stop()
+	t.close()
+}

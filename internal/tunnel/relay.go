@@ -4,10 +4,16 @@ import (
 	"io"
 	"net"
 	"sync"
+	"time"
 )
 
 // bufferSize is four full TLS records.
 const bufferSize = 4 * recordSize
+
+// halfClosedPoll is how often a half-closed connection is inspected. A peer that has closed its socket
+// looks like one that still reads, until its kernel forgets the socket (tcp_fin_timeout, 60 s) and
+// responds to a keepalive with a reset.
+const halfClosedPoll = 2 * time.Second
 
 var buffers = sync.Pool{New: func() any { return new([bufferSize]byte) }}
 
@@ -21,14 +27,56 @@ type side interface {
 	closeWrite() error
 	// reset ends both directions with an error. It does not block.
 	reset()
+	// close ends both directions, and leaves the peer the data that it has not read.
+	close()
+	// gone reports whether the peer is known to have closed both directions.
+	gone() bool
+	// delivered reports whether the peer's kernel has all that was written.
+	delivered() bool
 }
 
 // relay copies in both directions, and passes on the end of each. It reports whether both ended regularly.
 func relay(a, b side) (complete bool) {
-	reverse := make(chan bool, 1)
-	go func() { reverse <- pump(a, b) }()
-	complete = pump(b, a)
-	return <-reverse && complete
+	forward := &direction{from: a, to: b, ended: make(chan struct{})}
+	reverse := &direction{from: b, to: a, ended: make(chan struct{})}
+	var running sync.WaitGroup
+	running.Go(func() { reverse.run(forward) })
+	forward.run(reverse)
+	running.Wait()
+	return forward.complete && reverse.complete
+}
+
+// A direction is one half of a relay.
+type direction struct {
+	from, to side
+	ended    chan struct{}
+	complete bool
+}
+
+// run copies until the source ends, and then waits for the opposite direction. An application that
+// keeps its socket would make that last forever, so run ends it once the source is gone and its
+// data has been delivered. A source that has closed only its own direction may wait as long as it likes.
+func (d *direction) run(opposite *direction) {
+	d.complete = pump(d.to, d.from)
+	close(d.ended)
+	if !d.complete {
+		return
+	}
+	poll := time.NewTicker(halfClosedPoll)
+	defer poll.Stop()
+	for {
+		select {
+		case <-opposite.ended:
+			return
+		case <-poll.C:
+		}
+		if d.from.gone() && d.to.delivered() {
+			d.complete = false
+			d.from.close()
+			d.to.close()
+			return
+		}
+	}
 }
 
 // pump does not reset anything after a failed write, because the other direction may still have to
@@ -88,8 +136,18 @@ func (p plain) write(frame []byte) error {
 func (p plain) closeWrite() error { return p.Conn.(interface{ CloseWrite() error }).CloseWrite() }
 
 func (p plain) reset() {
+	p.discardOnClose()
+	p.close()
+}
+
+func (p plain) discardOnClose() {
 	if conn, ok := p.Conn.(interface{ SetLinger(int) error }); ok {
 		_ = conn.SetLinger(0) // fails only once it is closed
 	}
-	_ = p.Close()
 }
+
+func (p plain) close() { _ = p.Close() }
+
+func (p plain) gone() bool { return statusOf(p.Conn).closed }
+
+func (p plain) delivered() bool { return statusOf(p.Conn).delivered }

@@ -7,6 +7,8 @@ import (
 	"net"
 
 	"github.com/dodona-project/dodona/internal/client/mtls"
+	"github.com/dodona-project/dodona/internal/process/appdial"
+	"github.com/dodona-project/dodona/internal/socket"
 )
 
 // A Server connects the callers that its gate admits to an application. It never accepts plaintext.
@@ -14,13 +16,13 @@ type Server struct {
 	acceptor
 	admission *mtls.Server
 	tls       *tls.Config
-	address   string
+	dialer    *appdial.Dialer
 }
 
-// NewServer returns the server of the application at an address.
-func NewServer(c Config, gate *mtls.Gate, address string) *Server {
+// NewServer returns the server of the application to which dialer connects.
+func NewServer(c Config, gate *mtls.Gate, dialer *appdial.Dialer) *Server {
 	config := gate.Secure(&tls.Config{NextProtos: []string{protocolName}, ClientAuth: tls.RequireAnyClientCert})
-	return &Server{acceptor: newAcceptor(c), admission: &mtls.Server{Gate: gate}, tls: config, address: address}
+	return &Server{acceptor: newAcceptor(c), admission: &mtls.Server{Gate: gate}, tls: config, dialer: dialer}
 }
 
 // Serve returns when ctx has ended, and the connections after it.
@@ -50,7 +52,7 @@ func (s *Server) serveTunnel(accepting, running context.Context, raw net.Conn) {
 		return
 	}
 	origin := mtls.OriginOf(conn)
-	t := tunnel{secure: conn, records: records, socket: origin.Conn}
+	t := tunnel{secure: conn, records: records, socket: origin.Conn, peer: watchPeer(raw, s.DeadPeerTimeout)}
 	defer t.close()
 	secure, isTLS := conn.(*tls.Conn)
 	if !isTLS || secure.ConnectionState().NegotiatedProtocol != protocolName {
@@ -73,17 +75,23 @@ func (s *Server) serveStream(ctx context.Context, caller *stream, origin mtls.Or
 		_ = caller.send(frameRefuse, err.Error()) // the tunnel is closed in any case
 		return false
 	}
-	conn, err := dial(ctx, s.address)
+	conn, err := s.dialer.Dial(ctx)
 	if err != nil {
 		s.warn("cannot connect to the application", "error", err)
 		_ = caller.send(frameRefuse, fmt.Sprint("the endpoint cannot connect to its application: ", err))
 		return false
 	}
+	conn = socket.Adopt(conn)
 	defer func() { _ = conn.Close() }()
 	application := plain{conn}
-	defer context.AfterFunc(ctx, func() {
+	reset := func() {
 		application.reset()
 		caller.reset()
+	}
+	defer context.AfterFunc(ctx, reset)()
+	defer caller.peer.onDeath(func() {
+		s.warn("reset a connection", "caller", origin.Address, "error", errDeadPeer)
+		reset()
 	})()
 	return caller.send(frameAccept, "") == nil && relay(application, caller)
 }

@@ -49,9 +49,13 @@ type tunnel struct {
 	secure  net.Conn
 	records *recordSocket
 	socket  io.Closer
+	peer    *peerWatch
 }
 
-func (t tunnel) close() { _ = t.socket.Close() }
+func (t tunnel) close() {
+	t.peer.stop()
+	_ = t.socket.Close()
+}
 
 // writeFrame sends frame, whose first headerSize bytes it overwrites.
 func (t tunnel) writeFrame(kind frameType, frame []byte) error {
@@ -138,3 +142,8 @@ func (s *stream) write(frame []byte) error { return s.writeFrame(frameData, fram
 func (s *stream) closeWrite() error { return s.send(frameEnd, "") }
 
 func (s *stream) reset() { s.close() }
+
+// gone relies on a peer never closing only one direction of a tunnel.
+func (s *stream) gone() bool { return statusOf(s.records.Conn).peerClosed }
+
+func (s *stream) delivered() bool { return statusOf(s.records.Conn).delivered }

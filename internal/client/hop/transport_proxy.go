@@ -110,10 +110,10 @@ func (t *ProxyTransport) CloseIdleConnections() {
 }
 
 func (c ProxyConfig) http2Pools(config *tls.Config) http.RoundTripper {
-	return newHTTP2Pools(func(idle time.Duration) http.RoundTripper { return c.http2Pool(config, idle) })
+	return newHTTP2Pools(func(idle time.Duration) http.RoundTripper { return c.http2Pool(dialEndpoint, config, idle) })
 }
 
-func (c ProxyConfig) http2Pool(config *tls.Config, idleTimeout time.Duration) *http.Transport {
+func (c ProxyConfig) http2Pool(dial DialFunc, config *tls.Config, idleTimeout time.Duration) *http.Transport {
 	if config != nil {
 		config = config.Clone()
 		config.NextProtos = []string{"h2"}
@@ -124,7 +124,7 @@ func (c ProxyConfig) http2Pool(config *tls.Config, idleTimeout time.Duration) *h
 		sockets, _ = c.Plaintext(idleTimeout).(HTTP2Sockets)
 	}
 	http2.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, network, address)
+		conn, err := dial(ctx, network, address)
 		if err != nil || sockets == nil {
 			return conn, err
 		}

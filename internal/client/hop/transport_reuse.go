@@ -213,15 +213,23 @@ func closeIdle(transport http.RoundTripper) {
 // direct returns an HTTP/1.1 transport without a proxy. An idleTimeout of 0 disables reuse.
 func direct(idleTimeout time.Duration) *http.Transport {
 	return &http.Transport{
-		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-			conn, err := (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, network, address)
-			if tcp, ok := conn.(*net.TCPConn); ok {
-				conn = &earlyResponseConn{Conn: tcp, halfCloser: tcp}
-			}
-			return conn, err
-		},
+		DialContext:         keepingEarlyResponses(dialEndpoint),
 		MaxIdleConnsPerHost: 64, IdleConnTimeout: idleTimeout, DisableKeepAlives: idleTimeout == 0,
 		ExpectContinueTimeout: continueTimeout,
+	}
+}
+
+func dialEndpoint(ctx context.Context, network, address string) (net.Conn, error) {
+	return (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, network, address)
+}
+
+func keepingEarlyResponses(dial DialFunc) DialFunc {
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := dial(ctx, network, address)
+		if tcp, ok := conn.(*net.TCPConn); ok {
+			conn = &earlyResponseConn{Conn: tcp, halfCloser: tcp}
+		}
+		return conn, err
 	}
 }
 

@@ -39,7 +39,10 @@ func (v version) program(name string) string { return filepath.Join(v.dir, name)
 
 // requiredActions changes the previous release's pages as the required actions in CHANGELOG.md tell
 // its users to. Give each pair of old and new text a comment that quotes its action.
-var requiredActions = strings.NewReplacer()
+var requiredActions = strings.NewReplacer(
+	// "Give Redis and Valkey a password, or turn protected mode off."
+	"redis-server --bind 127.0.0.1 --port {port}", "redis-server --bind 127.0.0.1 --protected-mode no --port {port}",
+)
 
 // page returns a page of the version's manual.
 func (v version) page(t *testing.T, name string) string {

@@ -28,12 +28,25 @@ type Postgres struct {
 	process *exec.Cmd
 }
 
-// StartPostgres starts a primary. It skips the test if PostgreSQL is not installed.
+// StartPostgres starts a primary that admits every address with the password, so that it also
+// works behind an mTLS port. It skips the test if PostgreSQL is not installed.
 func StartPostgres(t *testing.T, address string) *Postgres {
 	t.Helper()
 	s := newPostgres(t, address)
 	Must(t, os.WriteFile(filepath.Join(s.dir, "password"), []byte(PostgresPassword), 0o644))
 	s.run("initdb", "--pgdata=data", "--username=postgres", "--pwfile=password", "--auth=scram-sha-256", "--no-sync", "--no-locale")
+	rules := "host all,replication all all scram-sha-256\n"
+	Must(t, os.WriteFile(filepath.Join(s.dir, "data", "pg_hba.conf"), []byte(rules), 0o600))
+	s.start()
+	return s
+}
+
+// StartTrustingPostgres starts a primary with the defaults of initdb: it admits clients on
+// 127.0.0.1 without a password, and no others.
+func StartTrustingPostgres(t *testing.T, address string) *Postgres {
+	t.Helper()
+	s := newPostgres(t, address)
+	s.run("initdb", "--pgdata=data", "--username=postgres", "--no-sync", "--no-locale")
 	s.start()
 	return s
 }
@@ -50,6 +63,13 @@ func (s *Postgres) Replica(address string) *Postgres {
 // URL returns the connection string of the superuser.
 func (s *Postgres) URL() string {
 	return "postgresql://postgres:" + PostgresPassword + "@" + s.Address + "/postgres"
+}
+
+// Client returns psql as a shell command for the superuser at another address, such as the local
+// port of a caller. It prints only rows.
+func (s *Postgres) Client(address string) string {
+	url := "postgresql://postgres:" + PostgresPassword + "@" + address + "/postgres"
+	return filepath.Join(s.bin, "psql") + " --no-psqlrc --no-align --tuples-only --quiet --dbname=" + url
 }
 
 // SQL runs statements, and returns their rows.

@@ -16,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/internal/client/inflight"
 	"github.com/dodona-project/dodona/internal/client/mtls"
 	"github.com/dodona-project/dodona/internal/ingress"
+	"github.com/dodona-project/dodona/internal/process/appdial"
 	"github.com/dodona-project/dodona/internal/protocol"
 )
 
@@ -26,8 +27,9 @@ var keepAlive = []string{client.KeepAlive(idleTimeout)}
 // InboundConfig describes the application behind an mTLS port.
 type InboundConfig struct {
 	Server       *mtls.Server
-	Address      string // on this machine
-	HealthTarget string // the path and query of its own health check; may be empty
+	Address      string          // on this machine
+	Dialer       *appdial.Dialer // for Address
+	HealthTarget string          // the path and query of its own health check; may be empty
 }
 
 // inbound admits the connections and requests of an application's mTLS port.
@@ -51,7 +53,7 @@ func NewInboundPort(c PortConfig, config InboundConfig) *Server {
 		s.inbound.listening.Store(false)
 		s.open.closeIdle()
 	}
-	s.inbound.application = ingress.NewApplication(config.Address, endpoint.Transports, refused, c.Log)
+	s.inbound.application = ingress.NewApplication(config.Address, config.Dialer, endpoint.Transports, refused, c.Log)
 	return s
 }
 

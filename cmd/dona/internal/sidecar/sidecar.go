@@ -15,6 +15,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/proxy"
 	"github.com/dodona-project/dodona/internal/client"
 	"github.com/dodona-project/dodona/internal/client/mtls"
+	"github.com/dodona-project/dodona/internal/process/appdial"
 	"github.com/dodona-project/dodona/internal/tunnel"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -32,6 +33,7 @@ type Config struct {
 	AppAddress   string // where it listens
 	HealthTarget string // the path and query of its health check; may be empty
 
+	DeadPeerTimeout time.Duration // for the TCP connections to and from other machines
 	ShutdownTimeout time.Duration // for the requests in flight on the mTLS port
 	Log             *slog.Logger
 }
@@ -51,7 +53,7 @@ func Open(c Config) (*Sidecar, error) {
 	s := &Sidecar{
 		config: c,
 		http:   proxy.PortConfig{Client: c.Client, ShutdownTimeout: flushTimeout, Log: c.Log},
-		tcp:    tunnel.Config{ShutdownTimeout: flushTimeout, Log: c.Log},
+		tcp:    tunnel.Config{DeadPeerTimeout: c.DeadPeerTimeout, ShutdownTimeout: flushTimeout, Log: c.Log},
 	}
 	if c.MTLS && len(c.Calls) > 0 {
 		s.http.Units = new(proxy.Units)
@@ -115,17 +117,21 @@ func (s *Sidecar) Listen(address string) error {
 	if err != nil {
 		return err
 	}
+	application, err := appdial.New(c.AppAddress, address, c.Log)
+	if err != nil {
+		return err
+	}
 	l, err := net.Listen("tcp", listenAddress(address))
 	if err != nil {
 		return fmt.Errorf("cannot accept mTLS: %w", err)
 	}
 	s.inbound.stop()
 	if c.TCP {
-		s.inbound.start(l, tunnel.NewServer(s.tcp, admission.Gate, c.AppAddress).Serve)
+		s.inbound.start(l, tunnel.NewServer(s.tcp, admission.Gate, application).Serve)
 		return nil
 	}
 	admission.FollowsService = true
-	inbound := proxy.InboundConfig{Server: admission, Address: c.AppAddress, HealthTarget: c.HealthTarget}
+	inbound := proxy.InboundConfig{Server: admission, Address: c.AppAddress, Dialer: application, HealthTarget: c.HealthTarget}
 	port := s.http
 	port.ShutdownTimeout = c.ShutdownTimeout
 	s.inbound.start(l, s.serveHTTP(proxy.NewInboundPort(port, inbound)))

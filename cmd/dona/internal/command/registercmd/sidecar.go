@@ -15,6 +15,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/register"
 	"github.com/dodona-project/dodona/cmd/dona/internal/sidecar"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/tunnel"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
@@ -35,6 +36,8 @@ type sidecarFlags struct {
 	mtls, ownMTLS bool
 	texts         []string
 	calls         []sidecar.Call
+
+	deadPeerTimeout time.Duration
 }
 
 func (o *options) addSidecarFlags(f *pflag.FlagSet, appAddressUsage string) {
@@ -43,10 +46,14 @@ func (o *options) addSidecarFlags(f *pflag.FlagSet, appAddressUsage string) {
 	f.BoolVar(&o.Endpoint.TCP, "tcp", false, "the application serves TCP, as a database does; only one of the service's endpoints gets connections")
 	f.StringVar(&o.AppAddress, "app-address", "", appAddressUsage)
 	f.StringArrayVar(&o.sidecar.texts, "call", nil, "give the application a local port for `[tcp:]NAME[=ADDR]`, in $NAME_URL and $NAME_ADDR; ADDR is a fixed [HOST:]PORT or a socket's path; repeatable")
+	f.DurationVar(&o.sidecar.deadPeerTimeout, "dead-peer-timeout", tunnel.DefaultDeadPeerTimeout, "reset a connection of --call tcp: or of --tcp --mtls when the other machine has not responded for this long")
 }
 
-// parse validates --call. Without a command, there is no environment in which to pass an address.
+// parse validates the flags. Without a command, there is no environment in which to pass the address of a --call.
 func (s *sidecarFlags) parse(hasCommand bool) error {
+	if s.deadPeerTimeout < tunnel.MinDeadPeerTimeout || s.deadPeerTimeout > tunnel.MaxDeadPeerTimeout {
+		return cliapp.Usagef("--dead-peer-timeout must be between %s and %s, got %s", tunnel.MinDeadPeerTimeout, tunnel.MaxDeadPeerTimeout, s.deadPeerTimeout)
+	}
 	if len(s.texts) > maxCalls {
 		return cliapp.Usagef("--call is given %d times; the limit is %d", len(s.texts), maxCalls)
 	}
@@ -105,7 +112,7 @@ func (o *options) hasSidecar() bool { return o.sidecar.mtls || len(o.sidecar.cal
 func (o *options) openSidecar(ctx context.Context, w *workload.Workload, c *register.Config) (closeAll func(), _ error) {
 	config := sidecar.Config{
 		Client: w.Client, Calls: o.sidecar.calls, MTLS: o.sidecar.mtls, TCP: o.Endpoint.TCP, AppAddress: o.AppAddress,
-		ShutdownTimeout: o.StopTimeout, Log: w.Log,
+		DeadPeerTimeout: o.sidecar.deadPeerTimeout, ShutdownTimeout: o.StopTimeout, Log: w.Log,
 	}
 	if health, err := url.Parse(o.Health.URL); err == nil && health.Host == o.AppAddress {
 		config.HealthTarget = health.RequestURI()

@@ -35,9 +35,13 @@ type stream interface {
 
 var _ hop.QuietConn = (*conn)(nil)
 
-// dial connects with TLS, unless handshaker is nil.
-func dial(ctx context.Context, address string, handshaker *hop.Handshaker) (*conn, error) {
-	tcp, err := (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, "tcp", address)
+// dial connects with TLS, unless t has no handshaker.
+func (t *transport) dial(ctx context.Context, address string) (*conn, error) {
+	dial := t.dialer
+	if dial == nil {
+		dial = (&net.Dialer{Timeout: connectTimeout}).DialContext
+	}
+	tcp, err := dial(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}
@@ -47,11 +51,11 @@ func dial(ctx context.Context, address string, handshaker *hop.Handshaker) (*con
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: fmt.Errorf("cannot register the socket; check the open file limit: %w", syscall.EMFILE)}
 	}
 	c := &conn{Conn: adopted, stream: adopted, address: address, abort: func() { _ = adopted.Close() }}
-	if handshaker == nil {
+	if t.handshaker == nil {
 		return c, nil
 	}
 	c.tls = &tlsStream{socket: tlsSocket{Conn: adopted}}
-	if c.tls.Conn, err = handshaker.Secure(ctx, &c.tls.socket); err != nil {
+	if c.tls.Conn, err = t.handshaker.Secure(ctx, &c.tls.socket); err != nil {
 		return nil, err
 	}
 	c.stream = c.tls.Conn

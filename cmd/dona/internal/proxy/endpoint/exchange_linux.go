@@ -62,7 +62,7 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		err = nil // the endpoint had closed the idle connection
 	}
 	if err == nil {
-		c, err = dial(req.Context(), req.URL.Host, t.handshaker)
+		c, err = t.dial(req.Context(), req.URL.Host)
 	}
 	if err != nil {
 		if hasBody(req) {

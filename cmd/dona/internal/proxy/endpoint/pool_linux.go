@@ -26,13 +26,20 @@ func init() {
 type transport struct {
 	idleTimeout time.Duration   // 0 = no reuse
 	handshaker  *hop.Handshaker // nil = plaintext
+	dialer      hop.DialFunc    // nil = that of package net
 
 	mu      sync.Mutex
 	idle    map[string][]*conn
 	sweeper *time.Timer // nil while idle is empty
 }
 
-var _ hop.TLSPool = (*transport)(nil)
+var (
+	_ hop.TLSPool     = (*transport)(nil)
+	_ hop.DialingPool = (*transport)(nil)
+)
+
+// UseDialer implements hop.DialingPool.
+func (t *transport) UseDialer(dial hop.DialFunc) { t.dialer = dial }
 
 // UseTLS implements hop.TLSPool.
 func (t *transport) UseTLS(h *hop.Handshaker) { t.handshaker = h }

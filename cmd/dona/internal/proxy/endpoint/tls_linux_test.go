@@ -87,7 +87,7 @@ func TestTLSConnectionIsReused(t *testing.T) {
 
 func TestTicketLeavesAnIdleConnectionUsable(t *testing.T) {
 	tr, address := tlsServer(t, func(conn *tls.Conn, number int32) { _ = echo(conn, bufio.NewReader(conn), number) })
-	c, err := dial(t.Context(), address, tr.handshaker)
+	c, err := tr.dial(t.Context(), address)
 	systest.Must(t, err)
 	systest.Until(t, "the ticket", func() bool { return !c.Conn.Quiet() })
 	tr.put(c)
