@@ -163,6 +163,8 @@ func checkEndpoint(b *donav1.EndpointHeartbeat) error {
 		{"zone", limits.OptionalName(b.Zone)},
 		{"release_id", checkRelease(b)},
 		{"exposed_address", checkExposedAddress(b)},
+		{"replica", checkReplica(b)},
+		{"former_id", checkFormerID(b)},
 		{"rehearse_url", safepath.CheckSite(b.RehearseUrl)},
 		{"explore", explore.CheckMode(b.Explore)},
 		{"explore_pages", explore.CheckPages(b.ExplorePages)},
@@ -217,5 +219,5 @@ func checkBeat(first, b *donav1.EndpointHeartbeat) error {
 				limits.Brief(c.now), limits.Brief(c.fixed))
 		}
 	}
-	return cmp.Or(checkReport(b), checkSameProtocol(first, b), checkPlaintextCallers(first.Mtls, b.PlaintextCallers))
+	return cmp.Or(checkReport(b), checkSameProtocol(first, b), checkSameRole(first, b), checkPlaintextCallers(first.Mtls, b.PlaintextCallers))
 }

@@ -111,6 +111,9 @@ func (w *wording) policyChange() {
 			clause = "calls across boundaries are now " + choose(w.take(part) == "true", "allowed", "forbidden")
 		case "strategy", "probe":
 			clause = part + " is now " + cmp.Or(w.take(part), "the default")
+		case "balanced":
+			strategy := w.take("strategy")
+			clause = choose(strategy == "default", "connections are no longer balanced", "connections are now balanced by "+strategy)
 		case "reporters":
 			clause = "reporters are now " + cmp.Or(spaced(w.take(part)), "the default")
 		case "audit_per_batch", "hold_new_variants":

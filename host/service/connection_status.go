@@ -40,6 +40,7 @@ func (s *Snapshot) AddConnectionStatus(tx store.ReadTx, reply *donav1.StatusRepl
 			status.WaitingEndpoints = append(status.WaitingEndpoints, e.id)
 		}
 	}
+	s.addTCPStatus(reply)
 	if !status.PlaintextAccepted {
 		return nil
 	}

@@ -112,6 +112,7 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 		Failure:      beat.Failure,
 
 		Tcp:            beat.Tcp,
+		Replica:        beat.Replica,
 		ExposedAddress: beat.ExposedAddress,
 		LacksMtls:      lacksMTLS,
 		HasTests:       beat.HasTests,
@@ -121,7 +122,7 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 	same := version != 0 && !damaged && old.Endpoint.Address == beat.Address && old.Endpoint.Variant == beat.Variant &&
 		old.Endpoint.Region == beat.Region && old.Endpoint.Zone == beat.Zone && maps.Equal(old.Labels, beat.Labels)
 	sameConnections := old.Endpoint.GetMtls() == beat.Mtls && old.Tcp == beat.Tcp && old.ExposedAddress == beat.ExposedAddress
-	same = same && sameConnections
+	same = same && sameConnections && old.Replica == beat.Replica
 	if same {
 		next.RegisteredMs = old.RegisteredMs
 		next.Endpoint.LbWeight = old.Endpoint.LbWeight

@@ -23,6 +23,7 @@ type item[M proto.Message] struct {
 	starting  bool // not healthy yet, so it is not listed either
 	misplaced bool // its address lies only in other regions' networks, so it is not used at all
 	tcp       bool
+	replica   bool
 	exposed   string                          // where its application is reachable without mTLS
 	cause     donav1.LastResortEndpoint_Cause // set if it can serve only as a last resort
 }

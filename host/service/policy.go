@@ -53,7 +53,11 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 		if err := p.putPolicy(tx, actor, req, away); err != nil {
 			return err
 		}
-		return p.Connections.Edit(tx, req.Service).Set(actor, req)
+		editor := p.Connections.Edit(tx, req.Service)
+		if err := editor.SetStrategy(actor, req.Strategy, isAdmin(ctx)); err != nil {
+			return err
+		}
+		return editor.Set(actor, req)
 	})
 }
 

@@ -55,7 +55,7 @@ func retireEndpoint(tx store.Tx, lease *statev1.Lease, old *statev1.EndpointStat
 		state.Silent = state.Silent[1:]
 	}
 	now := tx.Now().UnixMilli()
-	state.Silent = append(state.Silent, &statev1.SilentEndpoint{Endpoint: e, Identity: lease.Identity, RegisteredMs: old.RegisteredMs, SinceMs: now, ServedMs: now})
+	state.Silent = append(state.Silent, &statev1.SilentEndpoint{Endpoint: e, Identity: lease.Identity, RegisteredMs: old.RegisteredMs, SinceMs: now, ServedMs: now, Replica: old.Replica})
 	return store.Save(tx, lastresort.Key(service), state)
 }
 

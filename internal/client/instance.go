@@ -19,22 +19,32 @@ func machineName() string {
 	return strings.ToValidUTF8(name[:min(len(name), maxMachine)], "")
 }
 
+// OwnPod returns what is known of the Kubernetes pod in which this process runs. Either may be empty.
+func OwnPod(getenv func(string) string) (namespace, name string) {
+	return findPod(getenv, os.ReadFile, machineName())
+}
+
 // podName returns NAMESPACE/NAME inside Kubernetes, and otherwise "".
 func podName(getenv func(string) string, readFile func(string) ([]byte, error), machine string) string {
-	if getenv("KUBERNETES_SERVICE_HOST") == "" {
-		return ""
-	}
-	mounted, _ := readFile(namespaceFile)
-	namespace := cmp.Or(getenv("POD_NAMESPACE"), strings.TrimSpace(string(mounted)))
-	name := getenv("POD_NAME")
-	// A pod on the host network has its node's name, and another header in this file.
-	if hosts, _ := readFile("/etc/hosts"); name == "" && strings.HasPrefix(string(hosts), "# Kubernetes-managed hosts file.\n") {
-		name = machine
-	}
+	namespace, name := findPod(getenv, readFile, machine)
 	if namespace == "" || name == "" {
 		return ""
 	}
 	return namespace + "/" + name
+}
+
+func findPod(getenv func(string) string, readFile func(string) ([]byte, error), machine string) (namespace, name string) {
+	if getenv("KUBERNETES_SERVICE_HOST") == "" {
+		return "", ""
+	}
+	mounted, _ := readFile(namespaceFile)
+	namespace = cmp.Or(getenv("POD_NAMESPACE"), strings.TrimSpace(string(mounted)))
+	name = getenv("POD_NAME")
+	// A pod on the host network has its node's name, and another header in this file.
+	if hosts, _ := readFile("/etc/hosts"); name == "" && strings.HasPrefix(string(hosts), "# Kubernetes-managed hosts file.\n") {
+		name = machine
+	}
+	return namespace, name
 }
 
 // noteListener makes the client's first address its listener ID. The next client on that address

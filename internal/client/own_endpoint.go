@@ -1,6 +1,7 @@
 package client
 
 import (
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -32,6 +33,8 @@ type OwnEndpoint struct {
 	UncaughtErrors func() *donav1.ErrorCounts
 	MTLS           bool
 	TCP            bool
+	Replica        bool
+	FormerID       string
 	ExposedAddress string
 	HasTests       bool
 }
@@ -55,6 +58,9 @@ func (e *OwnEndpoint) check() error {
 	}
 	if err := name.Address(e.Address); err != nil {
 		return fmt.Errorf("address %w", err)
+	}
+	if !e.TCP && (e.Replica || e.FormerID != "") {
+		return errors.New("a replica or a former ID requires TCP")
 	}
 	number, own := strings.CutPrefix(e.Release, e.Service+"/")
 	_, err := strconv.ParseUint(number, 10, 64)

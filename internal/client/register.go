@@ -440,7 +440,7 @@ func (r *Registration) beat(sequence *uint64) *donav1.EndpointHeartbeat {
 		InstanceId: r.instance, Draining: r.draining || r.leaving || r.starting || failed, Failed: failed, Failure: failure,
 		ReleaseId: e.Release, AutoRollout: e.AutoRollout, Reconnected: r.leaseID != "", Rehearse: e.Rehearse, RehearseUrl: e.RehearseURL,
 		Explore: e.Explore, ExplorePages: e.ExplorePages, BakeSeconds: e.BakeSeconds, Inspect: e.Inspect, Errors: r.errorsToSend(*sequence),
-		Mtls: e.MTLS, Tcp: e.TCP, ExposedAddress: e.ExposedAddress, PlaintextCallers: plaintextCallers, HasTests: e.HasTests,
+		Mtls: e.MTLS, Tcp: e.TCP, Replica: e.Replica, FormerId: e.FormerID, ExposedAddress: e.ExposedAddress, PlaintextCallers: plaintextCallers, HasTests: e.HasTests,
 		AppliedPrimaries: applied}
 }
 

@@ -54,8 +54,16 @@ type OwnEndpoint struct {
 	// MTLS advertises that the endpoint accepts mTLS, so that callers with an identity use it.
 	MTLS bool
 
-	// TCP declares a TCP service, such as a database. Only one of its endpoints gets connections.
+	// TCP declares a TCP service, such as a database. Only one of its endpoints gets connections, unless
+	// an admin has set a strategy for it.
 	TCP bool
+
+	// Replica keeps a TCP endpoint from becoming the first primary. An operator can still choose it.
+	Replica bool
+
+	// FormerID is an ID that the same TCP server may have had before. If that is the primary, this
+	// endpoint becomes it.
+	FormerID string
 
 	// ExposedAddress is where other machines can reach the application without mTLS, if anywhere.
 	// The status and the auditor's page report it.

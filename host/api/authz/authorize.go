@@ -1,6 +1,7 @@
 package authz
 
 import (
+	"slices"
 	"strings"
 
 	"google.golang.org/grpc/health/grpc_health_v1"
@@ -89,15 +90,22 @@ func denySecretReferences(req proto.Message) error {
 	})
 }
 
+// deployerSettings are the fields of a policy request that a deployer may set. A new field requires the
+// admin role until it is listed here.
+var deployerSettings = []protoreflect.Name{
+	"service", "strategy", "strategy_config", "probe", "probe_config", "hold_new_variants", "last_resort",
+	"reporters", "clear_reporters", "upstream_timeout_ms", "primary", "primary_for",
+}
+
 func denyAdminSettings(req *donav1.SetServicePolicyRequest) error {
-	switch {
-	case req.Residency != nil || req.ClearResidency || req.AuditPerBatch != nil:
-		return refusal.New(refusal.Denied, "changing residency or audit settings requires the admin role")
-	case req.CrossBoundary != nil:
-		return refusal.New(refusal.Denied, "changing cross_boundary requires the admin role")
-	case req.Plaintext != nil:
-		return refusal.New(refusal.Denied, "changing plaintext requires the admin role")
-	case req.ProbeConfig.GetFields()["allow"] != nil:
+	message := req.ProtoReflect()
+	fields := message.Descriptor().Fields()
+	for i := range fields.Len() {
+		if field := fields.Get(i); message.Has(field) && !slices.Contains(deployerSettings, field.Name()) {
+			return refusal.New(refusal.Denied, "changing %s requires the admin role", strings.TrimPrefix(string(field.Name()), "clear_"))
+		}
+	}
+	if req.ProbeConfig.GetFields()["allow"] != nil {
 		return refusal.New(refusal.Denied, "allow in a probe configuration requires the admin role")
 	}
 	return nil

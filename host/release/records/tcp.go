@@ -23,5 +23,5 @@ func RejectTCP(tx store.ReadTx, service, feature string) error {
 		return err
 	}
 	return refusal.New(refusal.Precondition,
-		"%s is a TCP service, which cannot have %s: only its primary gets connections; to switch it, run dona policy set %[1]s --primary ENDPOINT", service, feature)
+		"%s is a TCP service, which cannot have %s; to switch its primary, run dona policy set %[1]s --primary ENDPOINT", service, feature)
 }

@@ -24,6 +24,12 @@ func (m *Manager) tcpStatus(tx store.ReadTx, service, variant string) (*donav1.V
 		st.Reason = "only the primary of a TCP service gets connections; to switch it, run dona policy set " + service + " --primary ENDPOINT"
 	}
 	for _, e := range instances {
+		if connections.Tcp.Balanced {
+			if e.Replica == connections.Tcp.BalancesReplicas {
+				st.State, st.Outcome, st.Reason = donav1.VariantStatus_STATE_SERVING, promoted, "connections are balanced over its endpoints"
+			}
+			continue
+		}
 		for _, primary := range connections.Tcp.Primaries {
 			if primary.Id == e.Endpoint.Id && primary.Region == e.Endpoint.Region {
 				st.State, st.Outcome, st.Reason = donav1.VariantStatus_STATE_SERVING, promoted, "its endpoint "+primary.Id+" is a primary"

@@ -31,10 +31,20 @@ type callerGroup struct {
 	boundary string   // empty = no boundary restricts them
 	regions  []string // of the callers
 	allowed  []string // by the residency policy; empty = any
+
+	all []callerGroup // the service's groups, including this one
 }
 
 // callerGroups returns each boundary's group, and then that of the other callers if there can be any.
-func callerGroups(table *regions.Table, policy *donav1.ServicePolicy, rule *statev1.TcpRule) (groups []callerGroup) {
+func callerGroups(table *regions.Table, policy *donav1.ServicePolicy, rule *statev1.TcpRule) []callerGroup {
+	groups := splitCallers(table, policy, rule)
+	for i := range groups {
+		groups[i].all = groups
+	}
+	return groups
+}
+
+func splitCallers(table *regions.Table, policy *donav1.ServicePolicy, rule *statev1.TcpRule) (groups []callerGroup) {
 	rest := callerGroup{allowed: policy.GetResidency().GetAllowedRegions()}
 	bounded := len(table.Boundaries()) > 0 && !policy.GetCrossBoundary()
 	for _, r := range table.All() {
@@ -47,7 +57,7 @@ func callerGroups(table *regions.Table, policy *donav1.ServicePolicy, rule *stat
 		return []callerGroup{rest}
 	}
 	for _, boundary := range table.Boundaries() {
-		groups = append(groups, callerGroup{boundary, table.Members(boundary), rest.allowed})
+		groups = append(groups, callerGroup{boundary: boundary, regions: table.Members(boundary), allowed: rest.allowed})
 	}
 	if len(rest.regions) > 0 {
 		groups = append(groups, rest)
@@ -62,8 +72,7 @@ func groupOf(groups []callerGroup, region string) (callerGroup, bool) {
 			return g, true
 		}
 	}
-	last := groups[len(groups)-1]
-	return last, last.boundary == ""
+	return outsideGroup(groups)
 }
 
 // reaches reports whether the callers may use an endpoint in a region.
@@ -85,6 +94,15 @@ func (g callerGroup) assigned(rule *statev1.TcpRule) (ids []primaryID) {
 
 // primary returns the endpoint that the callers use, if they have one.
 func (g callerGroup) primary(rule *statev1.TcpRule) (primaryID, bool) {
+	primary, found := g.recorded(rule)
+	if !found || g.withholds(rule, primary) {
+		return primaryID{}, false
+	}
+	return primary, true
+}
+
+// recorded is primary without the rules for callers outside every boundary.
+func (g callerGroup) recorded(rule *statev1.TcpRule) (primaryID, bool) {
 	ids := g.assigned(rule)
 	if len(ids) != 1 || !g.reaches(ids[0].region) {
 		return primaryID{}, false
@@ -98,6 +116,21 @@ func (g callerGroup) assign(rule *statev1.TcpRule, to primaryID) {
 	}
 	for _, region := range g.regions {
 		rule.Primaries[region] = &statev1.PrimaryEndpoint{Id: to.id, Region: to.region}
+	}
+}
+
+// replaceUnused completes a switch from before to rule. The entries that no group uses, such as that of
+// undefined regions, would otherwise bring back a replaced primary when the regions change.
+func replaceUnused(groups []callerGroup, before, rule *statev1.TcpRule, to primaryID) {
+	isUsed := func(rule *statev1.TcpRule, id primaryID) bool {
+		return slices.ContainsFunc(groups, func(g callerGroup) bool {
+			return g.reaches(id.region) && slices.Contains(g.assigned(rule), id)
+		})
+	}
+	for _, entry := range rule.Primaries {
+		if id := idOf(entry); isUsed(before, id) && !isUsed(rule, id) {
+			entry.Id, entry.Region = to.id, to.region
+		}
 	}
 }
 

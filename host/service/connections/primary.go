@@ -43,14 +43,15 @@ func (c Editor) SettlePrimaries() error {
 	if err := cmp.Or(groupsErr, err); err != nil {
 		return corruption.Ignore(err) // no snapshot is built either
 	}
+	endWaiver(groups, rule)
 	for _, g := range groups {
-		if current, ok := g.primary(rule); ok {
+		if current, ok := g.recorded(rule); ok {
 			g.assign(rule, current)
 		}
-		if rule.Manual || len(g.assigned(rule)) > 0 {
+		if rule.Manual || rule.Balanced || len(g.assigned(rule)) > 0 {
 			continue
 		}
-		if candidates := g.candidates(rule, endpoints); len(candidates) == 1 {
+		if candidates := g.candidates(rule, endpoints); len(candidates) == 1 && !g.wouldSplit(rule, candidates[0]) {
 			if err := c.assign(rule, g, candidates[0], c.manager.host, "it is the first endpoint that they can reach"); err != nil {
 				return err
 			}
@@ -62,11 +63,20 @@ func (c Editor) SettlePrimaries() error {
 	return c.save(record)
 }
 
-// candidates lists the primaries of other callers that a group reaches or, without any, the eligible
-// endpoints that it does.
+// wouldSplit reports whether giving a group a primary would make the outside callers and a boundary use
+// different ones.
+func (g callerGroup) wouldSplit(rule *statev1.TcpRule, to primaryID) bool {
+	next := proto.CloneOf(rule)
+	g.assign(next, to)
+	return isSplit(g.all, next) && !isSplit(g.all, rule)
+}
+
+// candidates lists the primaries of other callers that a group may get without an operator or, without
+// any, the eligible endpoints that it may.
 func (g callerGroup) candidates(rule *statev1.TcpRule, endpoints []*statev1.EndpointState) (ids []primaryID) {
+	near := func(region string) bool { return g.reaches(region) && g.foreignBoundary(region) == "" }
 	for _, stored := range rule.Primaries {
-		if g.reaches(stored.Region) && !slices.Contains(ids, idOf(stored)) {
+		if near(stored.Region) && !slices.Contains(ids, idOf(stored)) {
 			ids = append(ids, idOf(stored))
 		}
 	}
@@ -74,7 +84,8 @@ func (g callerGroup) candidates(rule *statev1.TcpRule, endpoints []*statev1.Endp
 		return ids
 	}
 	for _, e := range endpoints {
-		if e.Tcp && stored.Live(e) && g.reaches(e.Endpoint.Region) {
+		writable := e.Tcp && !e.Replica
+		if writable && stored.Live(e) && near(e.Endpoint.Region) {
 			ids = append(ids, endpointID(e.Endpoint))
 		}
 	}
@@ -93,7 +104,7 @@ func (c Editor) assign(rule *statev1.TcpRule, g callerGroup, to primaryID, actor
 	}})
 }
 
-// PlacePrimaries runs after a change of the regions.
+// PlacePrimaries runs after a change of the regions, and when a host starts while there are any.
 func (m *Manager) PlacePrimaries(ctx context.Context, st store.Store, service string) error {
 	var tcp bool
 	err := st.View(ctx, func(tx store.ReadTx) (err error) {
@@ -103,5 +114,8 @@ func (m *Manager) PlacePrimaries(ctx context.Context, st store.Store, service st
 	if err != nil || !tcp {
 		return err
 	}
-	return st.Update(ctx, store.Soft, func(tx store.Tx) error { return m.Edit(tx, service).SettlePrimaries() })
+	if err := st.Update(ctx, store.Soft, func(tx store.Tx) error { return m.Edit(tx, service).SettlePrimaries() }); err != nil {
+		return err
+	}
+	return m.reviewOutside(ctx, st, service)
 }

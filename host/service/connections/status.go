@@ -45,6 +45,9 @@ func (g Group) Primary() (id, region string) {
 
 // Problem explains why the group gets no connection, given the service's registered endpoints.
 func (g Group) Problem(service string, endpoints []*donav1.Endpoint) string {
+	if problem := g.outsideProblem(service, endpoints); problem != "" {
+		return problem
+	}
 	callers := g.callers
 	assigned, command := callers.assigned(g.rule), callers.command(service)
 	reachable := slices.ContainsFunc(endpoints, func(e *donav1.Endpoint) bool { return callers.reaches(e.Region) })
@@ -81,8 +84,26 @@ func Warning(tx store.ReadTx, beat *donav1.EndpointHeartbeat) (string, error) {
 	case err != nil:
 	case ForbidsPlaintext(record) && !beat.Mtls:
 		return LacksMTLSWarning(beat.Service, []string{beat.EndpointId}), nil
-	case record.Tcp != nil && serving && !IsPrimary(record.Tcp, &donav1.Endpoint{Id: beat.EndpointId, Region: beat.Region}):
-		return fmt.Sprintf("endpoint %s gets no connections, because it is not the primary of the TCP service %s; to make it that, run dona policy set %[2]s --primary %[1]s", beat.EndpointId, beat.Service), nil
+	case record.Tcp != nil && serving:
+		return roleWarning(record.Tcp, beat), nil
 	}
 	return "", err
+}
+
+// roleWarning is empty for an endpoint that gets connections, and for a replica that waits as intended.
+func roleWarning(rule *statev1.TcpRule, beat *donav1.EndpointHeartbeat) string {
+	id, service := beat.EndpointId, beat.Service
+	switch {
+	case IsBalancedOver(rule, beat.Replica):
+		return ""
+	case rule.Balanced:
+		return OtherKindWarning(service, rule, []string{id})
+	case IsPrimary(rule, &donav1.Endpoint{Id: id, Region: beat.Region}):
+		return ""
+	case !beat.Replica:
+		return fmt.Sprintf("endpoint %s gets no connections, because it is not the primary of the TCP service %s; to make it that, run dona policy set %[2]s --primary %[1]s", id, service)
+	case len(rule.Primaries) == 0:
+		return fmt.Sprintf("endpoint %s is a replica, and the TCP service %s has no primary yet; start an endpoint without --replica or, to use only replicas, have an admin run dona policy set %[2]s --strategy least-connections", id, service)
+	}
+	return ""
 }

@@ -61,7 +61,7 @@ func (c Editor) SetPrimary(actor, id, callerRegion string) error {
 		return callerRegion != "" || home.boundary != own.boundary
 	})
 	for _, g := range groups {
-		current, ok := g.primary(rule)
+		current, ok := g.recorded(rule)
 		follows := ok && slices.Contains(replaced, current) && g.reaches(to.region)
 		if g.boundary != own.boundary && !follows {
 			continue
@@ -69,6 +69,9 @@ func (c Editor) SetPrimary(actor, id, callerRegion string) error {
 		if err := c.assign(rule, g, to, actor, ""); err != nil {
 			return err
 		}
+	}
+	if err := c.completeSwitch(actor, groups, rule, to, callerRegion); err != nil {
+		return err
 	}
 	rule.Epoch = c.nextEpoch(rule) // even for the stored primary, since callers may know of one that the store has lost
 	if err := c.save(record); err != nil {

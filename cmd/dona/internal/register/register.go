@@ -281,6 +281,9 @@ func (s *supervisor) setHealth(ctx context.Context, change healthChange) (err er
 		// With its own ID, it neither replaces an endpoint that serves nor uses up the time
 		// over which the host ramps up a new endpoint's traffic.
 		r, e.ID = &s.starting, fmt.Sprintf("starting-%.8x", sha256.Sum256([]byte(e.ID)))
+		if e.FormerID != "" { // the role must wait for the real ID
+			e.FormerID = e.ID
+		}
 	}
 	if *r != nil {
 		(*r).SetHealth(e.Failed, e.Failure)

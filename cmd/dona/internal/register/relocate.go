@@ -35,5 +35,8 @@ func (s *supervisor) relocate(ctx context.Context, to *relocation) {
 		s.Log.Info("this machine's address has changed", "from", s.Endpoint.Address, "to", to.endpoint.Address)
 	}
 	s.deregister(ctx, s.registration, s.starting)
+	if to.endpoint.TCP { // it is the same database, so it keeps its role
+		to.endpoint.FormerID = s.Endpoint.ID
+	}
 	s.Endpoint, s.Health, s.registration, s.starting = to.endpoint, to.health, nil, nil
 }
