@@ -11,6 +11,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/healthcheck/lastresort"
 	"github.com/dodona-project/dodona/host/internal/alarm"
+	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/corruption"
@@ -48,6 +49,7 @@ type monitored struct {
 	snapshot *Snapshot // nil while every variant with weight has an eligible endpoint, and the plan excludes none
 	retained time.Time // see ServiceHead.last_endpoint_ms
 	unserved []string  // regions of the boundaries that have only silent endpoints
+	tcp      *statev1.TcpRule
 }
 
 func (m *monitored) degraded() string {
@@ -155,6 +157,9 @@ func (m *LastResortMonitor) readService(tx store.ReadTx, name string) error {
 		if next.unserved, err = unservedRegions(tx, &head); err != nil {
 			return err
 		}
+		if next.tcp, err = loadTCPRule(tx, name); err != nil {
+			return err
+		}
 	}
 	if !healthy && int(head.Endpoints)+len(state.Silent) > 0 {
 		var previous *Snapshot
@@ -224,15 +229,21 @@ func (m *LastResortMonitor) review(ctx context.Context) {
 // prune drops a service's revoked and expired silent endpoints. While any remain, it keeps
 // the service from being collected and their variants open for reports.
 func (m *LastResortMonitor) prune(ctx context.Context, name string, s *monitored) error {
+	rule := s.tcp
 	obsolete := func(e *statev1.SilentEndpoint) bool {
+		if m.revoked(name, e.Identity, time.UnixMilli(e.RegisteredMs)) {
+			return true
+		}
+		if connections.IsPrimary(rule, e.Endpoint) { // its callers may keep their sessions for days
+			return false
+		}
 		ttl := silentTTL
 		// A silent endpoint that serves nothing must not keep its held replacement waiting for a day.
 		needed := s.degraded() != "" && !s.snapshot.withheld
 		if needed || slices.Contains(s.unserved, e.Endpoint.GetRegion()) {
 			ttl = neededSilentTTL
 		}
-		return m.revoked(name, e.Identity, time.UnixMilli(e.RegisteredMs)) ||
-			m.last.Sub(time.UnixMilli(e.ServedMs)) > ttl && m.last.Sub(m.since) >= reportGrace
+		return m.last.Sub(time.UnixMilli(e.ServedMs)) > ttl && m.last.Sub(m.since) >= reportGrace
 	}
 	due := m.last.Sub(s.retained) > emptyCellTTL/2
 	if !due && !slices.ContainsFunc(s.state.Silent, obsolete) {
@@ -241,6 +252,9 @@ func (m *LastResortMonitor) prune(ctx context.Context, name string, s *monitored
 	return m.plane.store.Update(store.WithPriority(ctx, store.Critical), store.Soft, func(tx store.Tx) error {
 		state, err := lastresort.Load(tx, name)
 		if err != nil || len(state.Silent) == 0 {
+			return err
+		}
+		if rule, err = loadTCPRule(tx, name); err != nil { // the primary may have changed since
 			return err
 		}
 		dropped, err := dropSilent(tx, name, obsolete)

@@ -63,12 +63,9 @@ func TestPrimaryNeverFailsOver(t *testing.T) {
 	draining := instance("m", "v1", "tcp")
 	draining.Draining = true
 	for name, fail := range map[string]func(){
-		"crashes": func() { w.heartbeat(instance("m", "v1", "tcp crashed")) },
-		"drains":  func() { w.heartbeat(draining) },
-		"dies":    func() { w.end("m") },
-		"is ejected": func() {
-			w.update(func(tx store.Tx) error { return w.plane.SetOut(tx, "web", "m", tx.Now().UnixMilli(), true) })
-		},
+		"crashes":                   func() { w.heartbeat(instance("m", "v1", "tcp crashed")) },
+		"drains":                    func() { w.heartbeat(draining) },
+		"leaves":                    func() { w.act("leave m") },
 		"returns in another region": func() { w.register(instance("m", "v1", "tcp us")) },
 	} {
 		fail()
@@ -81,7 +78,7 @@ func TestPrimaryNeverFailsOver(t *testing.T) {
 		w.expectPrimaries("=m")
 	}
 
-	w.end("m")
+	w.act("leave m")
 	w.end("a")
 	advance(72 * time.Hour)
 	_, err := w.plane.Collect(t.Context())

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/healthcheck/lastresort"
+	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
@@ -49,14 +50,25 @@ func retireEndpoint(tx store.Tx, lease *statev1.Lease, old *statev1.EndpointStat
 	}
 	state.Silent = slices.DeleteFunc(state.Silent, func(s *statev1.SilentEndpoint) bool { return s.Endpoint.GetId() == e.Id })
 	if len(state.Silent) >= maxLastResort {
-		if err := releaseAddress(tx, service, state.Silent[0].Endpoint); err != nil {
+		if err := dropOldestSilent(tx, service, state); err != nil {
 			return err
 		}
-		state.Silent = state.Silent[1:]
 	}
 	now := tx.Now().UnixMilli()
 	state.Silent = append(state.Silent, &statev1.SilentEndpoint{Endpoint: e, Identity: lease.Identity, RegisteredMs: old.RegisteredMs, SinceMs: now, ServedMs: now, Replica: old.Replica})
 	return store.Save(tx, lastresort.Key(service), state)
+}
+
+// dropOldestSilent makes room in state, but not at the cost of a primary.
+func dropOldestSilent(tx store.Tx, service string, state *statev1.LastResortState) error {
+	rule, err := loadTCPRule(tx, service)
+	if err != nil {
+		return err
+	}
+	at := max(0, slices.IndexFunc(state.Silent, func(s *statev1.SilentEndpoint) bool { return !connections.IsPrimary(rule, s.Endpoint) }))
+	oldest := state.Silent[at]
+	state.Silent = slices.Delete(state.Silent, at, at+1)
+	return releaseAddress(tx, service, oldest.Endpoint)
 }
 
 // dropSilent removes the silent endpoints that match. If there were any, the caller must
@@ -193,16 +205,22 @@ func noteLastResortCalls(tx store.Tx, service string, calls []*donav1.CallOutcom
 	}
 	state.ServedMs = variants
 	for _, s := range state.Silent {
-		switch {
-		case !served[s.Endpoint.GetId()]:
-		case s.ServedMs == s.SinceMs: // the first use is recorded immediately
-			s.ServedMs, changed = now, true
-		default:
-			refresh(&s.ServedMs)
+		if served[s.Endpoint.GetId()] {
+			changed = markServed(s, tx.Now()) || changed
 		}
 	}
 	if !changed {
 		return nil
 	}
 	return store.Save(tx, lastresort.Key(service), state)
+}
+
+// markServed records a successful call: the first one immediately, also after a failure.
+func markServed(s *statev1.SilentEndpoint, now time.Time) (changed bool) {
+	isNews := s.ServedMs == s.SinceMs || s.FailingSinceMs != 0
+	if !isNews && now.Sub(time.UnixMilli(s.ServedMs)) < useResolution {
+		return false
+	}
+	s.ServedMs, s.FailingSinceMs = now.UnixMilli(), 0
+	return true
 }

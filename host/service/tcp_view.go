@@ -1,6 +1,7 @@
 package service
 
 import (
+	"fmt"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -43,14 +44,22 @@ func keepPrimary(tx store.ReadTx, s *Snapshot) error {
 		return nil
 	}
 	id, region := group.Primary()
-	if at, found := findEndpoint(listed, id); found && listed[at].message.Region == region {
-		s.endpoints = listed[at : at+1]
-	}
+	s.endpoints = only(listed, id, region)
 	rules.Primary = id
-	s.Config.Endpoints = messages(s.endpoints)
 	s.primary = &donav1.Primary{Boundary: s.Boundary(), EndpointId: id}
 	if len(s.endpoints) == 0 || s.endpoints[0].message.LbWeight == 0 {
 		s.primary.Problem = group.Problem(s.Config.Service, messages(s.stored))
 	}
+	if len(s.endpoints) == 0 {
+		unconfirmed, err := s.unconfirmedEndpoints(tx)
+		if err != nil {
+			return err
+		}
+		s.endpoints = only(unconfirmed, id, region)
+		if len(s.endpoints) > 0 {
+			s.primary.Problem = fmt.Sprintf("primary %s has lost contact with the hosts or fails their probe; callers still connect to it", id)
+		}
+	}
+	s.Config.Endpoints = messages(s.endpoints)
 	return nil
 }
