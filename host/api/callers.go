@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"sync/atomic"
 
 	"google.golang.org/protobuf/proto"
@@ -9,6 +10,7 @@ import (
 	"github.com/dodona-project/dodona/host/api/authz"
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -51,7 +53,7 @@ func (s *sharingServer) WatchCallers(req *donav1.WatchCallersRequest, stream don
 	server := &watch{service: req.Service, reread: make(chan struct{}, 1)}
 	s.c.watches.add(server) // before the read, so that no change is missed
 	defer s.c.watches.remove(server)
-	shared, stale, err := s.c.readSharing(ctx, req.Service)
+	access, stale, err := s.c.readSharing(ctx, req.Service)
 	if err != nil {
 		return err
 	}
@@ -63,7 +65,7 @@ func (s *sharingServer) WatchCallers(req *donav1.WatchCallersRequest, stream don
 	var sent *donav1.CallerList
 	for {
 		revoked := s.revoked.Load()
-		list := &donav1.CallerList{Service: req.Service, Consumers: consumersOf(shared), Revoked: revoked.identities, Stale: stale}
+		list := &donav1.CallerList{Service: req.Service, Consumers: access.Consumers(req.Tcp), Revoked: revoked.identities, Stale: stale}
 		list.Plaintext, list.HealthRequests = port.Plaintext, port.HealthRequests
 		if req.Tcp {
 			list.Tcp = port.TCP
@@ -85,7 +87,7 @@ func (s *sharingServer) WatchCallers(req *donav1.WatchCallersRequest, stream don
 		case <-revoked.replaced:
 		case <-server.reread:
 			if current, known := s.c.sharings.get(req.Service); known {
-				shared = current
+				access = current
 			}
 			if current, known := s.c.ports.get(req.Service); known {
 				port = current
@@ -94,9 +96,7 @@ func (s *sharingServer) WatchCallers(req *donav1.WatchCallersRequest, stream don
 	}
 }
 
-func consumersOf(shared *donav1.SharedService) []string {
-	if shared == nil {
-		return []string{"*"}
-	}
-	return shared.Consumers
+// ChangeConsumers adds consumers to a sharing rule, and removes others.
+func (s *sharingServer) ChangeConsumers(ctx context.Context, req *donav1.ChangeConsumersRequest) (*donav1.ChangeConsumersReply, error) {
+	return &donav1.ChangeConsumersReply{}, service.NewSharer(s.c.Plane).ChangeConsumers(ctx, actor(ctx), req)
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/service/reports"
+	"github.com/dodona-project/dodona/host/service/sharing"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/snapshot/watchers"
@@ -75,7 +76,7 @@ type ControlPlane struct {
 	ConfiguredServer func(provider, url string) bool
 
 	watches  watches
-	sharings lastRead[*donav1.SharedService]
+	sharings lastRead[sharing.Access]
 	ports    lastRead[connections.PortRules]
 	ingress  ingressFeed
 	xds      xds.Server

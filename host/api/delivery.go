@@ -6,6 +6,7 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
+	"github.com/dodona-project/dodona/host/service/sharing"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -59,6 +60,7 @@ func (s *ControlPlane) delivered(tx store.ReadTx, name string, reply *donav1.Sta
 	if reply.Ingresses, err = s.Plane.Ingresses(tx, name); err != nil {
 		return err
 	}
-	reply.Shared, err = s.Plane.Shared(tx, name)
+	access, err := sharing.Load(tx, name)
+	reply.Shared = access.Status()
 	return err
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/residency/callerledger"
 	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/service/sharing"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 )
@@ -65,7 +66,7 @@ func (s *ControlPlane) WatchIngress(req *donav1.WatchIngressRequest, stream dona
 		}
 		visible := &donav1.IngressRules{}
 		for _, group := range state.groups {
-			if service.MayWatch(group.Shared, caller, req.CallerRegion) {
+			if group.Access.MayWatch(caller, req.CallerRegion) {
 				visible.Rules = append(visible.Rules, group.Rules...)
 			}
 		}
@@ -126,7 +127,7 @@ func (f *ingressFeed) leave() {
 // followIngress updates current until ctx ends or the store closes. The last rules
 // stay in place while the store is unavailable.
 func followIngress(ctx context.Context, st store.Store, plane *service.Plane, current *atomic.Pointer[ingressState]) {
-	rules, sharing := st.Watch(ctx, service.IngressPrefix), st.Watch(ctx, service.SharedPrefix)
+	rules, shared := st.Watch(ctx, service.IngressPrefix), st.Watch(ctx, sharing.Prefix)
 	for open := true; open; {
 		next := &ingressState{replaced: make(chan struct{})}
 		next.err = st.View(ctx, func(tx store.ReadTx) (err error) {
@@ -148,7 +149,7 @@ func followIngress(ctx context.Context, st store.Store, plane *service.Plane, cu
 		}
 		select {
 		case _, open = <-rules:
-		case _, open = <-sharing:
+		case _, open = <-shared:
 		case <-retry:
 		}
 	}

@@ -185,7 +185,8 @@ var Policy = map[string]Rule{
 	donav1.ControlPlane_WatchIngress_FullMethodName:     {Roles: []Role{Workload, Admin}, Object: "caller_service", MaxBytes: smallMessage, Rate: 100, Burst: 400},
 	donav1.ControlPlane_GetDrainStatus_FullMethodName:   {Roles: []Role{Workload, Admin}, Object: "service", MaxBytes: smallMessage, Rate: 2000, Burst: 4000},
 
-	donav1.Sharing_WatchCallers_FullMethodName: {Roles: []Role{Workload, Admin}, Object: "service", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
+	donav1.Sharing_WatchCallers_FullMethodName:    {Roles: []Role{Workload, Admin}, Object: "service", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
+	donav1.Sharing_ChangeConsumers_FullMethodName: admin(),
 
 	donav1.Variants_WatchVariant_FullMethodName: {Roles: []Role{Workload, Admin, Viewer, Deployer}, Object: "service", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
 

@@ -15,22 +15,17 @@ import (
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/service/connections"
+	"github.com/dodona-project/dodona/host/service/sharing"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/protocol"
 )
 
-// SetSharedService says who may watch a service, or that everyone may again.
+// SetSharedService replaces or deletes a service's sharing rule.
 func (s *ControlPlane) SetSharedService(ctx context.Context, req *donav1.SetSharedServiceRequest) (*donav1.Empty, error) {
 	return &donav1.Empty{}, s.Plane.SetShared(ctx, actor(ctx), req)
 }
 
 const sharingRetry = time.Second
-
-// errNotShared does not say whether the service exists.
-var errNotShared = &refusal.Error{
-	Kind: refusal.Denied, Cause: protocol.NotShared,
-	Text: "this service is not shared with the caller in its region; an operator can grant access with dona share set",
-}
 
 // watches are the open watches of this host by service, so that those that lose
 // their right can be ended. The zero value is ready.
@@ -53,15 +48,23 @@ type watch struct {
 }
 
 // apply ends a caller's watch if the rule excludes it, or wakes a server's watch.
-func (a *watch) apply(shared *donav1.SharedService) {
+func (a *watch) apply(access sharing.Access) {
 	if a.reread != nil {
 		select {
 		case a.reread <- struct{}{}:
 		default:
 		}
-	} else if !service.MayWatch(shared, a.caller, a.region) {
-		a.end(errNotShared)
+	} else if err := a.check(access); err != nil {
+		a.end(err)
 	}
+}
+
+// check returns why a rule excludes a caller's watch.
+func (a *watch) check(access sharing.Access) error {
+	if access.MayWatch(a.caller, a.region) {
+		return nil
+	}
+	return &refusal.Error{Kind: refusal.Denied, Cause: protocol.NotShared, Text: access.Denial(a.caller, a.region)}
 }
 
 func (w *watches) add(a *watch) {
@@ -112,9 +115,9 @@ func (s *ControlPlane) admitWatch(ctx context.Context, req *donav1.WatchConfigRe
 	// Known before the look: a change after the look finds it.
 	s.watches.add(a)
 	leave = func() { s.watches.remove(a); end(nil) }
-	shared, _, err := s.readSharing(ctx, req.Service)
-	if err == nil && !service.MayWatch(shared, a.caller, a.region) {
-		err = errNotShared
+	access, _, err := s.readSharing(ctx, req.Service)
+	if err == nil {
+		err = a.check(access)
 	}
 	if err != nil {
 		leave()
@@ -123,10 +126,10 @@ func (s *ControlPlane) admitWatch(ctx context.Context, req *donav1.WatchConfigRe
 	return ctx, leave, nil
 }
 
-// readSharing returns a service's rule, or nil if it has none. While the store is unavailable,
+// readSharing returns who may call a service. While the store is unavailable,
 // it returns the rule that was read last, as stale.
-func (s *ControlPlane) readSharing(ctx context.Context, name string) (shared *donav1.SharedService, stale bool, err error) {
-	return s.sharings.read(ctx, s.Store, name, s.Plane.Shared)
+func (s *ControlPlane) readSharing(ctx context.Context, name string) (access sharing.Access, stale bool, err error) {
+	return s.sharings.read(ctx, s.Store, name, sharing.Load)
 }
 
 // shutOut is why a watch ended: for want of the right, or err.
@@ -140,7 +143,7 @@ func shutOut(ctx context.Context, err error) error {
 // EndShutOut ends the watches of callers that lose their right to them, until ctx
 // ends, and has servers' watches send the new rules. It returns nil, and retries a failed read.
 func (s *ControlPlane) EndShutOut(ctx context.Context) error {
-	notice := s.Store.Watch(ctx, service.SharedPrefix)
+	notice := s.Store.Watch(ctx, sharing.Prefix)
 	for {
 		// A watch that opens after this list may be admitted by a newer rule than the one read below.
 		watching := s.watches.list()
@@ -149,9 +152,9 @@ func (s *ControlPlane) EndShutOut(ctx context.Context) error {
 		if rules == nil {
 			retry = time.After(sharingRetry)
 		}
-		for name, shared := range rules {
+		for name, access := range rules {
 			for _, a := range watching[name] {
-				a.apply(shared)
+				a.apply(access)
 			}
 		}
 		select {
@@ -168,7 +171,7 @@ func (s *ControlPlane) EndShutOut(ctx context.Context) error {
 
 // readWatchedRules updates the rules of the watched services, and returns their sharing rules. It
 // returns nil if the store fails.
-func (s *ControlPlane) readWatchedRules(ctx context.Context) (shared map[string]*donav1.SharedService) {
+func (s *ControlPlane) readWatchedRules(ctx context.Context) (shared map[string]sharing.Access) {
 	var ports map[string]connections.PortRules
 	var revision uint64
 	s.sharings.begin()
@@ -177,10 +180,11 @@ func (s *ControlPlane) readWatchedRules(ctx context.Context) (shared map[string]
 		revision = tx.Revision()
 		// A watch that is not in these lists reads its rules at this revision or a later one.
 		watched, served := s.watches.services(false), s.watches.services(true)
-		if err := cmp.Or(s.Plane.FetchShared(tx, watched), service.FetchPortRules(tx, served)); err != nil {
+		_, sharingErr := tx.GetMany(sharing.Keys(watched...)...)
+		if err := cmp.Or(sharingErr, service.FetchPortRules(tx, served)); err != nil {
 			return err
 		}
-		shared, ports = readEach(tx, watched, s.Plane.Shared), readEach(tx, served, s.Plane.Connections.PortRules)
+		shared, ports = readEach(tx, watched, sharing.Load), readEach(tx, served, s.Plane.Connections.PortRules)
 		return nil
 	}); err != nil {
 		return nil

@@ -27,6 +27,7 @@ import (
 	"github.com/dodona-project/dodona/host/residency/callerledger"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/service/reports"
+	"github.com/dodona-project/dodona/host/service/sharing"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -153,7 +154,7 @@ func (s *ControlPlane) whileShared(ctx context.Context, req *donav1.WatchConfigR
 		}
 		deny()
 		if changed == nil { // check again, in case the rule changed before this subscription
-			changed = s.Store.Watch(ctx, service.SharedPrefix+req.Service)
+			changed = s.Store.Watch(ctx, sharing.Key(req.Service))
 			continue
 		}
 		select {

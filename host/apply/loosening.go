@@ -14,6 +14,7 @@ import (
 // line or an old file releases no caller. Only prune with release_callers removes them.
 func (p *plan) keepRules(stored, desired *spec) {
 	if p.prune && p.request.ReleaseCallers {
+		p.pruneSharing(stored, desired)
 		return
 	}
 	var kept []string
@@ -41,6 +42,20 @@ func (p *plan) keepRules(stored, desired *spec) {
 	}
 	if len(kept) > 0 {
 		p.warn("not in the file, and kept without --prune --release-callers: %s", summarize(kept))
+	}
+}
+
+// pruneSharing handles a TCP service whose file has no sharing rule. Deleting that rule releases no
+// caller, but cuts off all of them.
+func (p *plan) pruneSharing(stored, desired *spec) {
+	access := p.base.access
+	switch {
+	case !access.TCP || stored.sharing == nil || desired.sharing != nil:
+	case access.ByAdmin():
+		p.warn("%s is a TCP service, so no other service may call it once its sharing rule is deleted", access.Service)
+	default: // no file can have had the rule
+		desired.sharing = stored.sharing
+		p.warn("not in the file, and kept because the upgrade derived it from the running callers: sharing; add it to the file")
 	}
 }
 

@@ -97,7 +97,7 @@ func (s *spec) settings() settings {
 			unset: &donav1.SetIngressRequest{Service: s.service, Host: r.Host, PathPrefix: r.PathPrefix, Delete: true}}
 	}
 	if r := s.sharing; r != nil {
-		all.add(sharingCodec(r), &donav1.SetSharedServiceRequest{Service: s.service, Consumers: r.Consumers, AllowedRegions: r.AllowedRegions},
+		all.add(sharingCodec(r), &donav1.SetSharedServiceRequest{Service: s.service, Consumers: r.Consumers, Nobody: len(r.Consumers) == 0, AllowedRegions: r.AllowedRegions},
 			&donav1.SetSharedServiceRequest{Service: s.service, Delete: true}, "sharing")
 	}
 	if s.rollout != nil {

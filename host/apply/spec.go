@@ -94,7 +94,7 @@ func (s *spec) codec() codec {
 		{killSwitchesKey, killSwitchesCodec(&s.killSwitches), "Written by `dona export`. If this file disables one of these flags, files can enable it only with `--enable`."},
 		{"flags", named(s.flags, limits.FlagsPerService, flagCodec), "Feature flags, by name."},
 		{"ingress", messages(&s.ingress, limits.IngressesPerService, ingressCodec), "The host names and paths that `dona proxy` routes to this service. Requires the admin role."},
-		{"sharing", optional(&s.sharing, sharingCodec).with(notNull), "Limits which services may discover this one. Requires the admin role. Default: no restriction."},
+		{"sharing", optional(&s.sharing, sharingCodec).with(notNull), "Limits which services may discover and call this one. Requires the admin role. Default: none for a TCP service, and otherwise all."},
 		{"rollout", optional(&s.rollout, templateCodec), "How a new variant is released, when `variant` changes or, with `auto`, when one registers."},
 	})
 }
@@ -158,7 +158,7 @@ func sharingCodec(s *donav1.SharedService) codec {
 		return limits.Service(name)
 	}
 	return object([]field{
-		{"consumers", set(&s.Consumers, limits.ConsumersPerService, checkConsumer).then(atLeastOne).with(required), "Services that may discover this one, or `*` for all."},
+		{"consumers", set(&s.Consumers, limits.ConsumersPerService, checkConsumer).with(required), "Services that may discover and call this one, `*` for all, or `[]` for none."},
 		{"allowed_regions", regions(&s.AllowedRegions).with(notNull), "The regions from which consumers may discover it. Default: any."},
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/service/flags"
+	"github.com/dodona-project/dodona/host/service/sharing"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	"github.com/dodona-project/dodona/plugins"
@@ -30,7 +31,7 @@ type state struct {
 	flags     []*donav1.FlagRule
 	infos     map[string]*donav1.FlagInfo
 	ingress   []*donav1.Ingress
-	sharing   *donav1.SharedService
+	access    sharing.Access
 	template  *donav1.StartRolloutRequest
 	traffic   traffic
 
@@ -51,7 +52,7 @@ func (a *Applier) load(tx store.ReadTx, name string) (*state, error) {
 	}
 	errs[2] = err
 	s.ingress, errs[3] = a.Plane.Ingresses(tx, name)
-	s.sharing, errs[4] = a.Plane.Shared(tx, name)
+	s.access, errs[4] = sharing.Load(tx, name)
 	s.template, errs[5] = a.Plane.RolloutTemplate(tx, name)
 	s.traffic, errs[6] = a.loadTraffic(tx, name)
 	return s, cmp.Or(errs[:]...)
@@ -63,14 +64,20 @@ func (s *state) equal(o *state) bool {
 	if !reflect.DeepEqual(s.plaintext, o.plaintext) {
 		return false
 	}
+	if !equal(s.access.Rule, o.access.Rule) || s.access.Origin != o.access.Origin {
+		return false
+	}
 	return s.exists == o.exists && equal(s.policy, o.policy) && slices.EqualFunc(s.flags, o.flags, equal) && maps.EqualFunc(s.infos, o.infos, equal) &&
-		slices.EqualFunc(s.ingress, o.ingress, equal) && equal(s.sharing, o.sharing) && equal(s.template, o.template) && s.traffic.equal(o.traffic)
+		slices.EqualFunc(s.ingress, o.ingress, equal) && equal(s.template, o.template) && s.traffic.equal(o.traffic)
 }
 
 func (s *state) spec() *spec {
 	out, p := newSpec(), s.policy
 	out.service, out.variant = s.service, s.traffic.desired()
-	out.residency, out.ingress, out.sharing, out.rollout = p.Residency, s.ingress, s.sharing, s.template
+	out.residency, out.ingress, out.rollout = p.Residency, s.ingress, s.template
+	if !s.access.IsDefault() {
+		out.sharing = s.access.Rule
+	}
 	if p.CrossBoundary {
 		out.crossBoundary = &p.CrossBoundary
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
+	"github.com/dodona-project/dodona/host/service/sharing"
 	"github.com/dodona-project/dodona/host/snapshot/watchers"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/corruption"
@@ -50,7 +51,7 @@ func (p *Plane) CheckDelete(tx store.ReadTx, service string, admin bool) error {
 	if err != nil {
 		return err
 	}
-	shared, err := p.Shared(tx, service)
+	access, err := sharing.Load(tx, service)
 	if err != nil {
 		return err
 	}
@@ -64,7 +65,7 @@ func (p *Plane) CheckDelete(tx store.ReadTx, service string, admin bool) error {
 	}
 	forbidden := connections.ForbidsPlaintext(connection) && connection.Plaintext.ByAdmin
 	adminPolicy := policy.Residency != nil || policy.AuditPerBatch || policy.CrossBoundary
-	adminRules := shared != nil || len(ingress) > 0
+	adminRules := access.ByAdmin() || len(ingress) > 0
 	if !admin && forbidden {
 		return refusal.New(refusal.Denied, "an admin has forbidden plaintext for service %s; deleting it requires the admin role", service)
 	}
@@ -75,7 +76,7 @@ func (p *Plane) CheckDelete(tx store.ReadTx, service string, admin bool) error {
 	switch {
 	case policy.Residency != nil:
 		return refusal.New(refusal.Precondition, "service %s has a residency rule; remove it first with dona policy set %[1]s --clear-residency", service)
-	case shared != nil:
+	case access.ByAdmin():
 		return refusal.New(refusal.Precondition, "service %s has a sharing rule; remove it first with dona share clear %[1]s", service)
 	case forbidden:
 		return refusal.New(refusal.Precondition, "an admin has forbidden plaintext for service %s; undo that first with dona policy set %[1]s --plaintext=true", service)
@@ -122,7 +123,7 @@ func deleteSettings(tx store.Tx, service string) error {
 	if _, err := dropSilent(tx, service, func(*statev1.SilentEndpoint) bool { return true }); err != nil {
 		return err
 	}
-	for _, key := range []func(string) string{urgentKey, removedKey, weightsKey, quarantineKey, policyKey, planKey, planningKey, zonesKey, crashesKey, lastresort.Key, sharedKey, connections.Key, connections.ProbeNoticeKey, connections.PlaintextCallersKey, templateKey, variantsKey, pages.Key, records.AppErrorsKey} {
+	for _, key := range []func(string) string{urgentKey, removedKey, weightsKey, quarantineKey, policyKey, planKey, planningKey, zonesKey, crashesKey, lastresort.Key, sharing.Key, connections.Key, connections.ProbeNoticeKey, connections.PlaintextCallersKey, templateKey, variantsKey, pages.Key, records.AppErrorsKey} {
 		if err := tx.Delete(key(service)); err != nil {
 			return err
 		}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/dodona-project/dodona/host/service/flags"
+	"github.com/dodona-project/dodona/host/service/sharing"
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/corruption"
@@ -39,8 +40,8 @@ func (p *Plane) readPrivateFlags(tx store.ReadTx, s, previous *Snapshot) error {
 	if len(s.private.causes) == 0 {
 		return nil
 	}
-	shared, err := p.Shared(tx, s.Config.Service)
-	s.private.readers = shared.GetConsumers()
+	access, err := sharing.Load(tx, s.Config.Service)
+	s.private.readers = access.Rule.GetConsumers()
 	return corruption.Ignore(err) // a corrupt rule names nobody
 }
 
@@ -61,7 +62,7 @@ func (s *Snapshot) ServerOnly(flag string) bool {
 
 // readsAllFlags reports whether the workloads of a service get the snapshot's private flags.
 func (s *Snapshot) readsAllFlags(caller string) bool {
-	named := caller != everyone && slices.Contains(s.private.readers, caller)
+	named := caller != sharing.Everyone && slices.Contains(s.private.readers, caller)
 	return len(s.private.causes) == 0 || caller == s.Config.Service || named
 }
 
@@ -69,7 +70,8 @@ func (s *Snapshot) readsAllFlags(caller string) bool {
 // shared is the sharing rule, if there is one.
 func (s *Snapshot) WhyWithheld(flag, caller string, shared *donav1.SharedService) string {
 	fix := fmt.Sprintf("to change that, add %s to the consumers in dona share set %s", caller, s.Config.Service)
-	if !consumes(shared, caller) {
+	access := sharing.Access{Service: s.Config.Service, Rule: shared, TCP: s.Config.Connection.GetTcp()}
+	if !access.Admits(caller) {
 		return fmt.Sprintf("%s is not shared with %s; %s", s.Config.Service, caller, fix)
 	}
 	cause := s.private.causes[flag]

@@ -15,6 +15,7 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
+	"github.com/dodona-project/dodona/host/service/sharing"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/routing/ingressrule"
 	"github.com/dodona-project/dodona/internal/spec/limits"
@@ -178,7 +179,7 @@ func (p *Plane) Ingresses(tx store.ReadTx, service string) ([]*donav1.Ingress, e
 
 // IngressGroup holds the ingress rules of one service and its sharing policy.
 type IngressGroup struct {
-	Shared *donav1.SharedService // nil = visible to every caller
+	Access sharing.Access
 	Rules  []*donav1.Ingress
 }
 
@@ -202,12 +203,13 @@ func (p *Plane) AllIngresses(tx store.ReadTx) ([]IngressGroup, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(store.Fetch(tx, ids, ingressKey), p.FetchShared(tx, services)); err != nil {
+	_, sharingErr := tx.GetMany(sharing.Keys(services...)...)
+	if err := cmp.Or(store.Fetch(tx, ids, ingressKey), sharingErr); err != nil {
 		return nil, err
 	}
 	var groups []IngressGroup
 	for _, service := range services {
-		shared, err := p.Shared(tx, service)
+		access, err := sharing.Load(tx, service)
 		if errors.Is(err, store.ErrDamaged) {
 			continue
 		}
@@ -218,7 +220,7 @@ func (p *Plane) AllIngresses(tx store.ReadTx) ([]IngressGroup, error) {
 		if err != nil {
 			return nil, err
 		}
-		groups = append(groups, IngressGroup{Shared: shared, Rules: rules})
+		groups = append(groups, IngressGroup{Access: access, Rules: rules})
 	}
 	return groups, nil
 }

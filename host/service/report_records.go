@@ -6,6 +6,7 @@ import (
 	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/service/reports"
+	"github.com/dodona-project/dodona/host/service/sharing"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/corruption"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -15,10 +16,10 @@ import (
 // reportRecords implements [reports.Services].
 type reportRecords struct{ *Plane }
 
-func (reportRecords) Keys(service string, sharing bool) []string {
+func (reportRecords) Keys(service string, withSharing bool) []string {
 	keys := []string{headKey(service), policyKey(service)}
-	if sharing {
-		keys = append(keys, sharedKey(service))
+	if withSharing {
+		keys = append(keys, sharing.Keys(service)...)
 	}
 	return keys
 }
@@ -44,9 +45,9 @@ func (reportRecords) Registration(tx store.ReadTx, service, id string, head uint
 	return registrationOf(&state, registeredAfter(&state, version, head)), nil
 }
 
-func (r reportRecords) SharedWith(tx store.ReadTx, service, caller string) (bool, error) {
-	shared, err := r.Shared(tx, service)
-	return err == nil && consumes(shared, caller), err
+func (reportRecords) SharedWith(tx store.ReadTx, service, caller string) (bool, error) {
+	access, err := sharing.Load(tx, service)
+	return err == nil && access.Admits(caller), err
 }
 
 func (r reportRecords) DropClosed(tx store.Tx, service string, ids []string) error {

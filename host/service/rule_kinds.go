@@ -10,6 +10,7 @@ import (
 	"github.com/dodona-project/dodona/host/cluster/rules"
 	"github.com/dodona-project/dodona/host/residency/regions"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
+	"github.com/dodona-project/dodona/host/service/sharing"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -28,7 +29,7 @@ func (p *Plane) ResidencyRules() rules.Kind {
 
 // SharingRules lets the hosts keep a copy of each service's sharing list.
 func (p *Plane) SharingRules() rules.Kind {
-	return rules.Kind{Key: sharedKey("*"), Subjects: listedServices, Read: readSharing, Restore: p.restoreSharing, Describe: describeSharing}
+	return rules.Kind{Key: sharing.Key("*"), Subjects: listedServices, Read: readSharing, Restore: p.restoreSharing, Describe: describeSharing}
 }
 
 func listedServices(tx store.ReadTx) (services []string, err error) {
@@ -112,13 +113,14 @@ func (p *Plane) restoreSharing(tx store.Tx, actor, service string, lost []*rules
 	if err := proto.Unmarshal(lost[0].Value, &state); err != nil {
 		return err
 	}
-	refused := p.Within(tx).SetShared(context.Background(), actor, &donav1.SetSharedServiceRequest{
-		Service: service, Delete: state.Shared == nil, Consumers: state.Shared.GetConsumers(), AllowedRegions: state.Shared.GetAllowedRegions(),
-	})
-	if state.Shared == nil {
-		return cmp.Or(tx.Delete(sharedKey(service)), refused)
+	old, refused := sharing.Load(tx, service)
+	if refused == nil {
+		refused = sharingEdit{p, tx, old}.restore(actor, &state)
 	}
-	return cmp.Or(tx.Put(sharedKey(service), lost[0].Value), refused)
+	if state.Shared == nil {
+		return cmp.Or(tx.Delete(sharing.Key(service)), refused)
+	}
+	return cmp.Or(tx.Put(sharing.Key(service), lost[0].Value), refused)
 }
 
 func describeSharing(service string, rule *rules.Rule) string {
@@ -126,9 +128,5 @@ func describeSharing(service string, rule *rules.Rule) string {
 	if proto.Unmarshal(rule.Value, &state) != nil || state.Shared == nil {
 		return service + " has no sharing list"
 	}
-	text := service + " is shared with " + stored.Abridge(state.Shared.Consumers)
-	if allowed := state.Shared.AllowedRegions; len(allowed) > 0 {
-		text += " in " + stored.Abridge(allowed)
-	}
-	return text
+	return service + " is shared with " + sharing.Describe(state.Shared)
 }

@@ -1,136 +1,157 @@
 package service
 
 import (
+	"cmp"
 	"context"
-	"fmt"
-	"slices"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
+	"github.com/dodona-project/dodona/host/service/sharing"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// SharedPrefix is the store prefix below which a change may move who watches.
-const SharedPrefix = "shared/"
-
-func sharedKey(service string) string { return SharedPrefix + service }
-
-// everyone stands for every workload of the trust domain.
-const everyone = "*"
-
-// MayWatch reports whether a caller in a region may watch a service that is
-// shared so. Without sharing, nil, everyone may.
-func MayWatch(shared *donav1.SharedService, caller, region string) bool {
-	if shared == nil {
-		return true
-	}
-	return consumes(shared, caller) && (len(shared.GetAllowedRegions()) == 0 || region != "" && slices.Contains(shared.GetAllowedRegions(), region))
-}
-
-// consumes reports whether a service is shared with the caller, wherever it is.
-func consumes(shared *donav1.SharedService, caller string) bool {
-	return shared == nil || slices.Contains(shared.GetConsumers(), everyone) || caller != "" && slices.Contains(shared.GetConsumers(), caller)
-}
-
 func checkShared(req *donav1.SetSharedServiceRequest) error {
-	if err := refusal.Check("service", limits.Service(req.GetService())); err != nil {
+	if err := refusal.Check("service", limits.Service(req.GetService())); err != nil || req.GetDelete() {
 		return err
 	}
-	if req.GetDelete() {
-		return nil
+	switch empty := len(req.Consumers) == 0; {
+	case empty && !req.Nobody:
+		return refusal.Field("consumers", "is empty: list service names or * for all, set nobody, or use delete to remove the rule")
+	case !empty && req.Nobody:
+		return refusal.Field("nobody", "cannot be combined with consumers")
 	}
-	consumers := req.GetConsumers()
-	switch n := len(consumers); {
-	case n == 0:
-		return refusal.Field("consumers", "is empty: list service names or * for all, or use delete to remove the restriction")
-	case n > limits.ConsumersPerService:
-		return refusal.Field("consumers", "has %d names: the limit is %d", n, limits.ConsumersPerService)
-	}
-	seen := make(map[string]bool, len(consumers))
-	for i, c := range consumers {
-		at := fmt.Sprintf("consumers[%d]", i)
-		if c != everyone {
-			if err := refusal.Check(at, limits.Service(c)); err != nil {
-				return err
-			}
-		}
-		if seen[c] {
-			return refusal.Field(at, "%s is listed twice", limits.Quote(c))
-		}
-		seen[c] = true
-	}
-	return CheckRegions("allowed_regions", req.GetAllowedRegions())
+	return cmp.Or(sharing.CheckConsumers("consumers", req.Consumers), CheckRegions("allowed_regions", req.AllowedRegions))
 }
 
-// SetShared says who may watch a service, whole, or deletes that, so that
-// everyone may again. It makes the service when it is new. The same again changes
-// nothing and writes no entry. Refusals: Invalid; NotFound when nothing is set
-// that could be deleted; Exhausted at the limit of services.
+// SetShared replaces or deletes a service's sharing rule, and creates the service if necessary. The
+// same rule again changes nothing and writes no entry. Refusals: Invalid; NotFound if there is
+// no rule to delete; Exhausted at the limit of services.
 func (p *Plane) SetShared(ctx context.Context, actor string, req *donav1.SetSharedServiceRequest) error {
 	if err := checkShared(req); err != nil {
 		return err
 	}
-	service := req.GetService()
-	next := &donav1.SharedService{Service: service, Consumers: req.GetConsumers(), AllowedRegions: req.GetAllowedRegions()}
-	ctx = store.WithPriority(ctx, store.Critical) // a full store must not keep a caller's access open
-	return p.store.Update(ctx, store.Hard, func(tx store.Tx) error {
-		old, err := p.Shared(tx, service)
-		if err != nil {
-			return err
+	rule := &donav1.SharedService{Service: req.Service, Consumers: req.Consumers, AllowedRegions: req.AllowedRegions}
+	return Sharer{p}.update(ctx, req.Service, func(e sharingEdit) error {
+		if req.Delete {
+			return e.clear(actor)
 		}
-		if req.GetDelete() {
-			if old == nil {
-				return refusal.New(refusal.NotFound, "service %s has no sharing rule to delete", service)
-			}
-			if err := tx.Delete(sharedKey(service)); err != nil {
-				return err
-			}
-			if err := p.touch(tx, service, change{urgent: true}); err != nil {
-				return err
-			}
-			return p.audit.Append(tx, service, audit.Entry{Kind: "shared.delete", Actor: actor, Detail: sharedDetail(old)})
-		}
-		if old != nil && proto.Equal(old, next) {
-			return nil
-		}
-		// A new version, because the rule decides who gets server-only flags.
-		if err := p.touch(tx, service, change{urgent: true, configured: true}); err != nil {
-			return err
-		}
-		if err := store.Save(tx, sharedKey(service), &statev1.SharedState{Shared: next}); err != nil {
-			return err
-		}
-		return p.audit.Append(tx, service, audit.Entry{Kind: "shared.set", Actor: actor, Detail: sharedDetail(next)})
+		return e.put(actor, &statev1.SharedState{Shared: rule})
 	})
 }
 
-func sharedDetail(s *donav1.SharedService) map[string]string {
-	return map[string]string{"consumers": audit.Value(s.GetConsumers()), "allowed_regions": audit.Value(s.GetAllowedRegions())}
+// A Sharer changes the sharing rules of a plane's services.
+type Sharer struct{ plane *Plane }
+
+// NewSharer returns the sharer of a plane.
+func NewSharer(p *Plane) Sharer { return Sharer{p} }
+
+// ChangeConsumers adds and removes consumers in one transaction.
+func (s Sharer) ChangeConsumers(ctx context.Context, actor string, req *donav1.ChangeConsumersRequest) error {
+	if err := sharing.CheckChange(req); err != nil {
+		return err
+	}
+	return s.update(ctx, req.Service, func(e sharingEdit) error {
+		var head statev1.ServiceHead
+		if _, err := stored.Load(e.tx, headKey(req.Service), &head); err != nil {
+			return err
+		}
+		next, err := e.old.Changed(req, hasServed(&head) || head.Flags > 0)
+		if err != nil {
+			return err
+		}
+		return e.put(actor, next)
+	})
 }
 
-// FetchShared reads who may watch each of the services in one round trip, so that
-// Shared finds it there.
-func (p *Plane) FetchShared(tx store.ReadTx, services []string) error {
-	keys := make([]string, len(services))
-	for i, service := range services {
-		keys[i] = sharedKey(service)
-	}
-	_, err := tx.GetMany(keys...)
-	return err
+// Upgrade gives a TCP service that has no record one: its callers if it was open, and otherwise the
+// closed default. The write is best-effort, which leaves it without a time. In a store that has lost
+// data, it therefore never wins against an admin's rule in a host's copy.
+func (s Sharer) Upgrade(ctx context.Context, service string, callers []string) error {
+	return s.plane.store.Update(ctx, store.Soft, func(tx store.Tx) error {
+		old, err := sharing.Load(tx, service)
+		switch {
+		case err != nil || old.Stored || !old.TCP:
+			return err
+		case old.AwaitsUpgrade():
+			return sharingEdit{s.plane, tx, old}.put(s.plane.host, sharing.Upgraded(service, callers))
+		}
+		return sharing.CloseByDefault(tx, service)
+	})
 }
 
-// Shared reads who may watch a service; nil when everyone may.
-func (p *Plane) Shared(tx store.ReadTx, service string) (*donav1.SharedService, error) {
-	var rec statev1.SharedState
-	version, err := stored.Load(tx, sharedKey(service), &rec)
-	if err != nil || version == 0 {
-		return nil, err
+func (s Sharer) update(ctx context.Context, service string, edit func(sharingEdit) error) error {
+	ctx = store.WithPriority(ctx, store.Critical) // a full store must not keep a caller's access open
+	return s.plane.store.Update(ctx, store.Hard, func(tx store.Tx) error {
+		old, err := sharing.Load(tx, service)
+		if err != nil {
+			return err
+		}
+		return edit(sharingEdit{s.plane, tx, old})
+	})
+}
+
+// A sharingEdit changes one service's rule within a transaction.
+type sharingEdit struct {
+	plane *Plane
+	tx    store.Tx
+	old   sharing.Access
+}
+
+func (e sharingEdit) put(actor string, next *statev1.SharedState) error {
+	if proto.Equal(e.old.Rule, next.Shared) && e.old.Origin == next.Origin {
+		return nil
 	}
-	return rec.GetShared(), nil
+	// A new version, because the rule decides who gets server-only flags.
+	if err := e.plane.touch(e.tx, e.old.Service, change{urgent: true, configured: true}); err != nil {
+		return err
+	}
+	if err := store.Save(e.tx, sharing.Key(e.old.Service), next); err != nil {
+		return err
+	}
+	return e.audit("shared.set", actor, next.Shared)
+}
+
+// clear closes a TCP service, and opens any other.
+func (e sharingEdit) clear(actor string) error {
+	service := e.old.Service
+	var err error
+	switch {
+	case e.old.TCP && e.old.Origin == statev1.SharedState_ORIGIN_TCP_DEFAULT:
+		return nil
+	case e.old.TCP:
+		err = store.Save(e.tx, sharing.Key(service), sharing.Closed(service))
+	case e.old.Rule == nil:
+		return refusal.New(refusal.NotFound, "service %s has no sharing rule to delete", service)
+	default:
+		err = e.tx.Delete(sharing.Key(service))
+	}
+	if err != nil {
+		return err
+	}
+	if err := e.plane.touch(e.tx, service, change{urgent: true}); err != nil {
+		return err
+	}
+	return e.audit("shared.delete", actor, e.old.Rule)
+}
+
+func (e sharingEdit) audit(kind, actor string, rule *donav1.SharedService) error {
+	detail := map[string]string{"consumers": audit.Value(rule.GetConsumers()), "allowed_regions": audit.Value(rule.GetAllowedRegions())}
+	return e.plane.audit.Append(e.tx, e.old.Service, audit.Entry{Kind: kind, Actor: actor, Detail: detail})
+}
+
+// restore makes a record from a host's copy the service's. next has no rule if that was deleted.
+func (e sharingEdit) restore(actor string, next *statev1.SharedState) error {
+	switch {
+	case next.Shared != nil:
+		return e.put(actor, next)
+	case e.old.Rule == nil:
+		return nil
+	}
+	return e.clear(actor)
 }

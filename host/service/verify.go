@@ -10,6 +10,7 @@ import (
 	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
+	"github.com/dodona-project/dodona/host/service/sharing"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -33,7 +34,7 @@ func (p *Plane) Verify(tx store.ReadTx, service string) (records int, problems [
 	for key, m := range map[string]proto.Message{
 		quarantineKey(service): new(statev1.Quarantine), policyKey(service): new(statev1.Policy),
 		planKey(service): new(statev1.PlanState), planningKey(service): new(statev1.Planning), zonesKey(service): new(statev1.CallerZones),
-		sharedKey(service): new(statev1.SharedState), templateKey(service): new(donav1.StartRolloutRequest),
+		sharing.Key(service): new(statev1.SharedState), templateKey(service): new(donav1.StartRolloutRequest),
 		connections.Key(service): new(statev1.Connections), connections.PlaintextCallersKey(service): new(statev1.PlaintextCallers),
 		variantsKey(service): new(statev1.VariantHistory), pages.Key(service): new(statev1.RememberedPages),
 	} {

@@ -25,6 +25,7 @@ import (
 	"github.com/dodona-project/dodona/host/residency/boundaries"
 	"github.com/dodona-project/dodona/host/residency/regions"
 	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/service/sharing"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
 	"github.com/dodona-project/dodona/host/store/redis"
@@ -130,10 +131,10 @@ func (e *editor) state() (text string) {
 	e.Helper()
 	must(e, e.store.View(e.Context(), func(tx store.ReadTx) error {
 		policy, policyErr := e.plane.Policy(tx, "pay")
-		shared, sharedErr := e.plane.Shared(tx, "pay")
+		shared, sharedErr := sharing.Load(tx, "pay")
 		table, tableErr := regions.Load(tx)
 		exceptions, err := regions.Exceptions(tx)
-		text = fmt.Sprint("allowed ", policy.GetResidency().GetAllowedRegions(), " exceptions ", exceptions, " shared ", shared.GetConsumers(), " eu ", table.Members("eu"))
+		text = fmt.Sprint("allowed ", policy.GetResidency().GetAllowedRegions(), " exceptions ", exceptions, " shared ", shared.Rule.GetConsumers(), " eu ", table.Members("eu"))
 		return errors.Join(policyErr, sharedErr, tableErr, err)
 	}))
 	return text
@@ -264,8 +265,8 @@ func TestNoTransactionSeesWhatAFailoverHasLost(t *testing.T) {
 	st.Store = memory(t)
 	st.first.Add(1 << 32)
 	must(t, h.store.Update(t.Context(), store.Soft, func(tx store.Tx) error {
-		shared, err := h.plane.Shared(tx, "pay")
-		if err == nil && shared == nil {
+		shared, err := sharing.Load(tx, "pay")
+		if err == nil && shared.Rule == nil {
 			t.Error("an update has seen no sharing list")
 		}
 		return err

@@ -165,7 +165,7 @@ func (c comparison) lostServices(callers []callerledger.Connected) (lost []*dona
 func (c comparison) lostIngresses(group service.IngressGroup, proxies []callerledger.Connected) (lost []*donav1.Ingress) {
 	for _, rule := range group.Rules {
 		affected := func(proxy callerledger.Connected) bool {
-			return service.MayWatch(group.Shared, proxy.Service, proxy.Region) && c.loses(proxy.Origin, rule.AllowedRegions)
+			return group.Access.MayWatch(proxy.Service, proxy.Region) && c.loses(proxy.Origin, rule.AllowedRegions)
 		}
 		lostOutside := c.serves(c.then, rule.AllowedRegions) < c.serves(c.now, rule.AllowedRegions)
 		if lostOutside || slices.ContainsFunc(proxies, affected) {

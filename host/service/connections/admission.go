@@ -7,6 +7,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
+	"github.com/dodona-project/dodona/host/service/sharing"
 	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -26,7 +27,10 @@ func (c Editor) admitTCP(record *statev1.Connections, beat *donav1.EndpointHeart
 		if err != nil {
 			return err
 		}
-		record.Tcp = &statev1.TcpRule{Enabled: true, Manual: manual}
+		record.Tcp = &statev1.TcpRule{Enabled: true, Manual: manual, RequiresSharing: true}
+		if err := sharing.CloseByDefault(c.tx, c.service); err != nil {
+			return err
+		}
 	}
 	// The store has lost this endpoint's history, so it may be a replica that has reconnected first.
 	if beat.Reconnected && old.Endpoint == nil && !record.Tcp.Manual {
@@ -75,7 +79,7 @@ func (c Editor) admitHTTP(record *statev1.Connections, beat *donav1.EndpointHear
 	}
 	if len(others)+len(record.Tcp.Primaries) == 0 && !record.Tcp.Manual {
 		record.Tcp = nil
-		return c.save(record)
+		return cmp.Or(sharing.UndoDefault(c.tx, c.service), c.save(record))
 	}
 	if source != "" { // a controller reports this for the one endpoint, and continues
 		return refusal.New(refusal.AlreadyExists, "%s is a TCP service, which a controller cannot sync", c.service)

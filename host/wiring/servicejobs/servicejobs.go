@@ -39,6 +39,7 @@ func Loops(o Options) []loop.Loop {
 		loop.New("regions", o.followRegions),
 		loop.New("crossings", o.followCrossings),
 		loop.New("exposures", o.auditExposures),
+		loop.New("sharing upgrade", o.upgradeSharing),
 		loop.New("collector", o.removeInactive),
 	}
 }

@@ -213,7 +213,7 @@ func (g *Gate) authorize(peer *Peer) error {
 	case list.revokes(peer):
 		return revokedError(peer)
 	case caller != RehearsalCaller && !list.consumers[everyone] && !list.consumers[caller]:
-		return fmt.Errorf("%s is not shared with %s; an operator can grant access with dona share set", g.Service, peer.service)
+		return fmt.Errorf("%s is not shared with %s; an admin can grant access with dona share add %[1]s --consumer %[2]s", g.Service, peer.service)
 	}
 	return nil
 }

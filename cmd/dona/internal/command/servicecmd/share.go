@@ -2,6 +2,7 @@ package servicecmd
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -11,9 +12,9 @@ import (
 )
 
 func shareCommand(a *cliapp.App) *cobra.Command {
-	cmd := cliapp.Group("share", "Manage service discovery access control",
-		shareSetCommand(a), shareShowCommand(a), shareClearCommand(a))
-	cmd.Example = "  dona share set checkout --consumer shop,edge"
+	cmd := cliapp.Group("share", "Manage which services may discover and call a service",
+		shareAddCommand(a), shareRemoveCommand(a), shareSetCommand(a), shareShowCommand(a), shareClearCommand(a))
+	cmd.Example = "  dona share set checkout --consumer shop,edge\n  dona share add db --consumer blog"
 	return cmd
 }
 
@@ -26,19 +27,17 @@ func shareSetCommand(a *cliapp.App) *cobra.Command {
   dona share set checkout --consumer '*' --region eu-west
   dona share set checkout --consumer '*,reports'`,
 		Long: `This replaces the existing rule. Watch streams of consumers that lose access are closed
-immediately. Servers that use the Go SDK's mTLS also reject their calls; --region
+immediately. Servers with mTLS also reject their calls; --region
 restricts only discovery. Only the consumers that you name receive the service's
 server-only flags; name them beside '*' to keep discovery open.`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request.Service = args[0]
 			if len(request.Consumers) == 0 {
-				return cliapp.Usagef("--consumer is required: specify services, or '*' for all; to remove the restriction, run dona share clear")
+				return cliapp.Usagef("--consumer is required: specify services, or '*' for all; to remove the rule, run dona share clear")
 			}
-			for _, consumer := range request.Consumers {
-				if err := limits.Service(consumer); consumer != "*" && err != nil {
-					return cliapp.Usagef("--consumer %v", err)
-				}
+			if err := checkConsumers(request.Consumers); err != nil {
+				return err
 			}
 			if err := cliapp.CheckRegions(request.AllowedRegions); err != nil {
 				return err
@@ -57,6 +56,66 @@ server-only flags; name them beside '*' to keep discovery open.`,
 	return cmd
 }
 
+func checkConsumers(consumers []string) error {
+	for _, consumer := range consumers {
+		if err := limits.Service(consumer); consumer != "*" && err != nil {
+			return cliapp.Usagef("--consumer %v", err)
+		}
+	}
+	return nil
+}
+
+func shareAddCommand(a *cliapp.App) *cobra.Command {
+	request := &donav1.ChangeConsumersRequest{}
+	cmd := &cobra.Command{
+		Use:     "add SERVICE --consumer SERVICE",
+		Short:   "Let more services discover and call a service",
+		Example: "  dona share add db --consumer blog",
+		Long: `The rule keeps its other consumers and its regions. An HTTP service without a rule already
+admits everyone, so once it is in use, give it its first rule with dona share set.`,
+		Args: cliapp.Args("SERVICE"),
+		RunE: changeConsumers(a, request),
+	}
+	cmd.Flags().StringSliceVar(&request.Add, "consumer", nil, "service to admit, or '*'; may be repeated")
+	return cmd
+}
+
+func shareRemoveCommand(a *cliapp.App) *cobra.Command {
+	request := &donav1.ChangeConsumersRequest{}
+	cmd := &cobra.Command{
+		Use:     "remove SERVICE --consumer SERVICE",
+		Short:   "Stop some services from discovering and calling a service",
+		Example: "  dona share remove db --consumer blog",
+		Long: `The rule keeps its other consumers and its regions. After the last consumer is removed, no
+other service may call. The command fails if the rule does not list a consumer, or if '*' would
+still admit it.`,
+		Args: cliapp.Args("SERVICE"),
+		RunE: changeConsumers(a, request),
+	}
+	cmd.Flags().StringSliceVar(&request.Remove, "consumer", nil, "service to exclude, or '*'; may be repeated")
+	return cmd
+}
+
+func changeConsumers(a *cliapp.App, request *donav1.ChangeConsumersRequest) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		request.Service = args[0]
+		consumers := slices.Concat(request.Add, request.Remove)
+		if len(consumers) == 0 {
+			return cliapp.Usagef("--consumer is required")
+		}
+		if err := checkConsumers(consumers); err != nil {
+			return err
+		}
+		return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
+			change := donav1.NewSharingClient(c.GRPC).ChangeConsumers
+			if _, err := cliapp.Call(c, "sharing of "+request.Service, change, request); err != nil {
+				return err
+			}
+			return showSharing(a, c, request.Service)
+		})
+	}
+}
+
 func shareShowCommand(a *cliapp.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "show SERVICE",
@@ -66,8 +125,8 @@ func shareShowCommand(a *cliapp.App) *cobra.Command {
 	}
 }
 
-// showSharing prints a service's sharing rule. The JSON of an unrestricted service has no
-// consumers.
+// showSharing prints a service's sharing rule. The JSON of an unrestricted service has
+// neither consumers nor nobody.
 func showSharing(a *cliapp.App, c *cliapp.Conn, service string) error {
 	reply, err := c.Status(service)
 	if err != nil {
@@ -83,13 +142,24 @@ func showSharing(a *cliapp.App, c *cliapp.Conn, service string) error {
 func shareClearCommand(a *cliapp.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "clear SERVICE",
-		Short: "Allow every workload to watch a service",
+		Short: "Delete a service's rule, which opens an HTTP service and closes a TCP service",
 		Args:  cliapp.Args("SERVICE"),
 		RunE: a.RunWithHost(func(c *cliapp.Conn, args []string) error {
 			request := &donav1.SetSharedServiceRequest{Service: args[0], Delete: true}
-			return cliapp.CallAndPrint(c, "sharing of "+args[0], c.Control.SetSharedService, request, func(*donav1.Empty) []string {
-				return []string{fmt.Sprintf("every workload may watch %s", args[0])}
-			})
+			response, err := cliapp.Call(c, "sharing of "+args[0], c.Control.SetSharedService, request)
+			if err != nil {
+				return err
+			}
+			// The host decides what the lack of a rule means.
+			reply, err := c.Status(args[0])
+			if err != nil {
+				return err
+			}
+			text := fmt.Sprintf("every workload may watch %s", args[0])
+			if reply.GetShared().GetNobody() {
+				text = fmt.Sprintf("%s is a TCP service, so no other service may call it now; to admit one, run dona share add %[1]s --consumer SERVICE", args[0])
+			}
+			return a.Print(response, func() []string { return []string{text} })
 		}),
 	}
 }
