@@ -125,6 +125,9 @@ func (p *Plane) finish(tx store.ReadTx, s *Snapshot) error {
 	if s.connections.GetTcp() != nil {
 		route = keepPrimary
 	}
+	if s.connections.GetTcp().GetBalanced() {
+		route = keepBalanced
+	}
 	if err := route(tx, s); err != nil {
 		return err
 	}
@@ -179,6 +182,7 @@ func (s *Snapshot) readEndpoints(tx store.ReadTx, service string, previous *Snap
 		err := stored.Parse(key, rec.Value, &state)
 		into.message, into.ejected, into.cause = state.Endpoint, state.Out, lastResortCause(&state)
 		into.starting, into.tcp, into.exposed = starting(&state), state.Tcp, state.ExposedAddress
+		into.replica = state.Replica
 		into.misplaced = err == nil && s.regions.Excludes(state.Endpoint)
 		return true, err
 	}

@@ -106,18 +106,17 @@ func TestEachBoundaryHasItsOwnPrimary(t *testing.T) {
 	w := newWorld(t)
 	w.defineRegions("eu=europe eu2=europe lab= us=america")
 	w.register(instance("e1", "v1", "tcp eu"))
-	w.expectPrimaries("eu=e1 eu2=e1 lab=e1 us= =")
+	w.expectPrimaries("eu=e1 eu2=e1 lab= us= =")
 	w.register(instance("u1", "v1", "tcp us"))
 	w.register(instance("u2", "v1", "tcp us"))
 	w.register(instance("e2", "v1", "tcp eu2"))
-	w.expectPrimaries("eu=e1 eu2=e1 lab=e1 us=u1")
+	w.expectPrimaries("eu=e1 eu2=e1 lab= us=u1")
 
 	must(t, w.switchTo("u2", ""))
-	w.expectPrimaries("eu=e1 lab=e1 us=u2")
+	w.expectPrimaries("eu=e1 lab= us=u2")
 	must(t, w.switchTo("e2", ""))
-	w.expectPrimaries("eu=e2 eu2=e2 lab=e2 us=u2") // no caller keeps writing to the replaced one
-	must(t, w.switchTo("u2", "lab"))
-	w.expectPrimaries("eu=e2 lab=u2 us=u2")
+	w.expectPrimaries("eu=e2 eu2=e2 lab= us=u2")
+	expectRefusal(t, w.switchTo("u2", "lab"), refusal.Precondition, "dona region set lab --boundary lab")
 	expectRefusal(t, w.switchTo("u2", "eu"), refusal.Precondition, "a boundary or the residency policy")
 	expectRefusal(t, w.switchTo("u2", "typo"), refusal.Invalid, "not a defined region")
 }
@@ -168,7 +167,7 @@ func TestChangedRulesMoveNoCallerToAnotherDatabase(t *testing.T) {
 		w := twoDatabases(t, both)
 		w.defineRegions(both + " lab=")
 		w.expectPrimaries("eu=e us=u lab=")
-		w.expectWarning("--primary ENDPOINT --primary-for lab")
+		w.expectWarning("add their region to the boundary whose primary they should use")
 	})
 	t.Run("a residency policy excludes the primary", func(t *testing.T) {
 		w := twoDatabases(t, "")

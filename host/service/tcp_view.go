@@ -22,12 +22,16 @@ func (s *Snapshot) applyConnections() {
 	}
 	rules := &donav1.ConnectionRules{MtlsRequired: connections.ForbidsPlaintext(s.connections), Tcp: s.connections.Tcp != nil}
 	rules.PrimaryEpoch = s.connections.Tcp.GetEpoch()
+	rules.Balanced = s.connections.Tcp.GetBalanced()
 	if proto.Size(rules) > 0 {
 		c.Connection = rules
 	}
 	if rules.Tcp { // these are left from before it became a TCP service, or could exclude its primary
-		c.Weights, c.QuarantinedVariants, c.Plan = nil, nil, nil
+		c.Weights, c.QuarantinedVariants = nil, nil
 		c.Preview, c.RouteWatch, c.Rehearsal = nil, nil, nil
+	}
+	if rules.Tcp && !rules.Balanced {
+		c.Plan = nil
 	}
 }
 
@@ -46,6 +50,9 @@ func keepPrimary(tx store.ReadTx, s *Snapshot) error {
 	id, region := group.Primary()
 	s.endpoints = only(listed, id, region)
 	rules.Primary = id
+	if group.IsWithheld() {
+		rules.Primary = connections.NoPrimary
+	}
 	s.primary = &donav1.Primary{Boundary: s.Boundary(), EndpointId: id}
 	if len(s.endpoints) == 0 || s.endpoints[0].message.LbWeight == 0 {
 		s.primary.Problem = group.Problem(s.Config.Service, messages(s.stored))

@@ -15,11 +15,8 @@ import (
 
 // admitTCP makes a service a TCP service with its first such endpoint.
 func (c Editor) admitTCP(record *statev1.Connections, beat *donav1.EndpointHeartbeat, old *statev1.EndpointState, previous *statev1.Lease) error {
-	// Two databases with one ID would take turns as the primary.
-	connected := previous != nil && !previous.Detached
-	another := old.InstanceId != beat.InstanceId && old.Endpoint.GetAddress() != beat.Address
-	if connected && another && old.Tcp {
-		return refusal.Field("endpoint_id", "is in use by a running endpoint at %s: each endpoint of a TCP service requires its own ID", old.Endpoint.Address)
+	if err := checkOwnID(beat, old, previous); err != nil {
+		return err
 	}
 	changed := record.Tcp == nil
 	if changed {
@@ -32,6 +29,11 @@ func (c Editor) admitTCP(record *statev1.Connections, beat *donav1.EndpointHeart
 			return err
 		}
 	}
+	renamed, err := c.followFormerID(record.Tcp, beat)
+	if err != nil {
+		return err
+	}
+	changed = changed || renamed
 	// The store has lost this endpoint's history, so it may be a replica that has reconnected first.
 	if beat.Reconnected && old.Endpoint == nil && !record.Tcp.Manual {
 		known, err := c.hasAssignment(record.Tcp, beat.Region)
@@ -77,7 +79,7 @@ func (c Editor) admitHTTP(record *statev1.Connections, beat *donav1.EndpointHear
 	if err != nil {
 		return err
 	}
-	if len(others)+len(record.Tcp.Primaries) == 0 && !record.Tcp.Manual {
+	if len(others)+len(record.Tcp.Primaries) == 0 && !record.Tcp.Manual && !record.Tcp.Balanced {
 		record.Tcp = nil
 		return cmp.Or(sharing.UndoDefault(c.tx, c.service), c.save(record))
 	}

@@ -104,7 +104,8 @@ func (o *options) addFlags(f *pflag.FlagSet, addressUsage string) {
 	o.enroll.AddRecovery(f)
 	f.StringVar(&o.Endpoint.Variant, "variant", "", "variant (version) that the application serves")
 	f.StringVar(&o.Endpoint.Address, "address", "", addressUsage)
-	f.StringVar(&o.Endpoint.ID, "id", "", "endpoint ID, unique within the service (default: derived from the address)")
+	f.StringVar(&o.Endpoint.ID, "id", "", "endpoint ID, unique within the service (default: derived from the address or, with --tcp in a pod, from the pod's name)")
+	f.BoolVar(&o.Endpoint.Replica, "replica", false, "with --tcp: the application is a replica, which never becomes the first primary")
 	f.StringVar(&o.Endpoint.Region, "region", "", "region of the endpoint, and of its calls")
 	f.StringVar(&o.Endpoint.Zone, "zone", "", "zone of the endpoint, and of its calls")
 	f.StringVar(&o.release, "release", "", "number or ID of the release that the application runs, for deployments")
@@ -130,8 +131,8 @@ func (o *options) complete(service string) error {
 			return cliapp.Usagef("--address %s is not routable; use the IP address or DNS name that clients connect to", limits.Quote(e.Address))
 		}
 	}
-	if e.ID == "" {
-		e.ID = defaultEndpointID(e.Address)
+	if err := o.completeRole(); err != nil {
+		return err
 	}
 	if err := o.completeMTLS(); err != nil {
 		return err
