@@ -117,7 +117,12 @@ func (s *ControlPlane) WatchConfig(req *donav1.WatchConfigRequest, stream donav1
 		s.Watchers.SetSupportsPreviews(req.Service, client, req.SupportsPreviews)
 		return leave
 	}}
-	listed.sending = func(version uint64) { s.Presence.Sending(caller, req.Service, version) }
+	listed.sending = func(version uint64) {
+		s.Presence.Sending(caller, req.Service, version)
+		if req.LastVersion == 0 || req.LastVersion == version { // it has no earlier primary
+			s.Presence.ConfirmPrimary(caller, req.Service, primaryEpoch(s.Feeds, req.Service, version))
+		}
+	}
 	err = shutOut(ctx, s.Feeds.Serve(ctx, listed, sub))
 	closedByClient := admission.EndedByClient(stream.Context())
 	listed.end(closedByClient || refusal.Is(err, refusal.Denied))
@@ -217,7 +222,9 @@ func (s *ControlPlane) ReportStats(ctx context.Context, batch *donav1.StatsBatch
 		s.Feeds.AppliedBusy(a.Service, by.Name(batch.ReporterId), a.Version, a.RejectedReason, busyEndpoints(a))
 		if a.RejectedReason == "" {
 			s.Watchers.Confirm(a.Service, by.Name(batch.ReporterId), a.Version)
-			s.Presence.Confirm(callerledger.Client{Name: by.Name(batch.ReporterId)}, a.Service, a.Version)
+			caller := callerledger.Client{Name: by.Name(batch.ReporterId)}
+			s.Presence.Confirm(caller, a.Service, a.Version)
+			s.Presence.ConfirmPrimary(caller, a.Service, primaryEpoch(s.Feeds, a.Service, a.Version))
 		}
 	}
 	return ack, nil

@@ -6,23 +6,25 @@ import (
 	"fmt"
 	"net"
 
+	"github.com/dodona-project/dodona/internal/client/fence"
 	"github.com/dodona-project/dodona/internal/client/mtls"
 	"github.com/dodona-project/dodona/internal/process/appdial"
 	"github.com/dodona-project/dodona/internal/socket"
 )
 
-// A Server connects the callers that its gate admits to an application. It never accepts plaintext.
+// A Server connects the callers that its gate and its fence admit to an application. It never accepts plaintext.
 type Server struct {
 	acceptor
 	admission *mtls.Server
+	fence     *fence.Fence
 	tls       *tls.Config
 	dialer    *appdial.Dialer
 }
 
 // NewServer returns the server of the application to which dialer connects.
-func NewServer(c Config, gate *mtls.Gate, dialer *appdial.Dialer) *Server {
+func NewServer(c Config, gate *mtls.Gate, role *fence.Fence, dialer *appdial.Dialer) *Server {
 	config := gate.Secure(&tls.Config{NextProtos: []string{protocolName}, ClientAuth: tls.RequireAnyClientCert})
-	return &Server{acceptor: newAcceptor(c), admission: &mtls.Server{Gate: gate}, tls: config, dialer: dialer}
+	return &Server{acceptor: newAcceptor(c), admission: &mtls.Server{Gate: gate}, fence: role, tls: config, dialer: dialer}
 }
 
 // Serve returns when ctx has ended, and the connections after it.
@@ -71,10 +73,18 @@ func (s *Server) serveTunnel(accepting, running context.Context, raw net.Conn) {
 
 // serveStream reports whether the tunnel can carry another connection.
 func (s *Server) serveStream(ctx context.Context, caller *stream, origin mtls.Origin) bool {
-	if _, err := s.admission.Admit(mtls.Call{Origin: origin}); err != nil {
+	admitted, err := s.admission.Admit(mtls.Call{Origin: origin})
+	if err != nil {
 		_ = caller.send(frameRefuse, err.Error()) // the tunnel is closed in any case
 		return false
 	}
+	ctx, leave, err := s.fence.Enter(ctx, admitted.Caller)
+	if err != nil {
+		s.warn("refused a session", "caller", admitted.Caller, "address", origin.Address, "reason", err)
+		_ = caller.send(frameRefuse, err.Error())
+		return false
+	}
+	defer leave()
 	conn, err := s.dialer.Dial(ctx)
 	if err != nil {
 		s.warn("cannot connect to the application", "error", err)

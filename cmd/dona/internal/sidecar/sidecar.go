@@ -110,32 +110,43 @@ func (s *Sidecar) warnIfTCP(ctx context.Context, name string) {
 	}
 }
 
-// Listen accepts mTLS at a registered address, in place of any earlier one.
-func (s *Sidecar) Listen(address string) error {
-	c := s.config
-	admission, err := s.client().NewServer(mtls.ServerConfig{UnitFrom: []string{"*"}})
+// Listen accepts mTLS at an endpoint's address, in place of any earlier one.
+func (s *Sidecar) Listen(e dona.OwnEndpoint) error {
+	application, err := appdial.New(s.config.AppAddress, e.Address, s.config.Log)
 	if err != nil {
 		return err
 	}
-	application, err := appdial.New(c.AppAddress, address, c.Log)
+	serve, err := s.inboundServer(e, application)
 	if err != nil {
 		return err
 	}
-	l, err := net.Listen("tcp", listenAddress(address))
+	l, err := net.Listen("tcp", listenAddress(e.Address))
 	if err != nil {
 		return fmt.Errorf("cannot accept mTLS: %w", err)
 	}
 	s.inbound.stop()
+	s.inbound.start(l, serve)
+	return nil
+}
+
+func (s *Sidecar) inboundServer(e dona.OwnEndpoint, application *appdial.Dialer) (serveFunc, error) {
+	c := s.config
 	if c.TCP {
-		s.inbound.start(l, tunnel.NewServer(s.tcp, admission.Gate, application).Serve)
-		return nil
+		gate, role, err := s.client().TCPGate(e.ID, e.Region)
+		if err != nil {
+			return nil, err
+		}
+		return tunnel.NewServer(s.tcp, gate, role, application).Serve, nil
+	}
+	admission, err := s.client().NewServer(mtls.ServerConfig{UnitFrom: []string{"*"}})
+	if err != nil {
+		return nil, err
 	}
 	admission.FollowsService = true
 	inbound := proxy.InboundConfig{Server: admission, Address: c.AppAddress, Dialer: application, HealthTarget: c.HealthTarget}
 	port := s.http
 	port.ShutdownTimeout = c.ShutdownTimeout
-	s.inbound.start(l, s.serveHTTP(proxy.NewInboundPort(port, inbound)))
-	return nil
+	return s.serveHTTP(proxy.NewInboundPort(port, inbound)), nil
 }
 
 // listenAddress returns all of this machine's addresses unless the registered one is among them. It

@@ -122,7 +122,7 @@ func (o *options) openSidecar(ctx context.Context, w *workload.Workload, c *regi
 		return nil, err
 	}
 	if config.MTLS {
-		if err := ports.Listen(o.Endpoint.Address); err != nil {
+		if err := ports.Listen(o.Endpoint); err != nil {
 			ports.Close()
 			return nil, err
 		}
@@ -152,7 +152,7 @@ func listenAfter(relocate relocateFunc, ports *sidecar.Sidecar) relocateFunc {
 		if e, h, moved := relocate(ctx); moved {
 			endpoint, health, pending = e, h, true
 		}
-		moved := pending && ports.Listen(endpoint.Address) == nil
+		moved := pending && ports.Listen(endpoint) == nil
 		pending = pending && !moved
 		return endpoint, health, moved
 	}

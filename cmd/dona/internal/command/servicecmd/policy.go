@@ -59,8 +59,9 @@ names those whose calls may still leave a boundary.
 --plaintext=false is rejected while an endpoint that has traffic lacks mTLS. Before you run it,
 check that dona status names no plaintext caller.
 
---primary closes the connections to the previous primary. It does not promote a replica: do that
-in the database first.`,
+--primary does not promote a replica: do that in the database first. It waits up to 10 s until the
+former primary refuses sessions or, if that cannot confirm, every caller has moved. Otherwise the
+switch still applies, and the command names the callers and exits 5.`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request, err := f.request(a, args[0], cmd.Flags())
@@ -84,6 +85,16 @@ in the database first.`,
 				}
 				if forbidsPlaintext {
 					warnPlaintextCallers(a, args[0], before.GetConnections().GetPlaintextCallers())
+				}
+				if request.Primary == "" {
+					return showPolicy(a, c, request)
+				}
+				last, err := awaitSwitch(c, args[0])
+				if err != nil {
+					return err
+				}
+				if err := reportSwitch(a, last); err != nil {
+					return err
 				}
 				return showPolicy(a, c, request)
 			})
