@@ -245,6 +245,7 @@ func (s *ControlPlane) SetServicePolicy(ctx context.Context, req *donav1.SetServ
 	if err := s.authorizeProbe(ctx, req); err != nil {
 		return nil, err
 	}
+	ctx = service.WithAdmin(ctx, authz.FromContext(ctx).HasRole(authz.Admin))
 	return &donav1.Empty{}, s.Plane.SetPolicy(ctx, actor(ctx), req, s.Strategy, s.Probe)
 }
 
