@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/service/sharing"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/replication"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -87,7 +88,8 @@ func (s Sharer) Upgrade(ctx context.Context, service string, callers []string) e
 
 func (s Sharer) update(ctx context.Context, service string, edit func(sharingEdit) error) error {
 	ctx = store.WithPriority(ctx, store.Critical) // a full store must not keep a caller's access open
-	return s.plane.store.Update(ctx, store.Hard, func(tx store.Tx) error {
+	// After a failover, the hosts restore the rule from their copies.
+	return s.plane.store.Update(replication.Optional(ctx), store.Hard, func(tx store.Tx) error {
 		old, err := sharing.Load(tx, service)
 		if err != nil {
 			return err

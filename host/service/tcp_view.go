@@ -50,6 +50,7 @@ func keepPrimary(tx store.ReadTx, s *Snapshot) error {
 	id, region := group.Primary()
 	s.endpoints = only(listed, id, region)
 	rules.Primary = id
+	rules.PrimaryEpoch, rules.PrimaryLost = group.Order()
 	if group.IsWithheld() {
 		rules.Primary = connections.NoPrimary
 	}

@@ -99,6 +99,9 @@ func (c Editor) Admit(beat *donav1.EndpointHeartbeat, source string, old *statev
 	} else if record.Tcp != nil {
 		err = c.admitHTTP(record, beat, source)
 	}
+	if err == nil && beat.Tcp {
+		err = c.recoverPrimaries(beat, old.Endpoint != nil)
+	}
 	return ForbidsPlaintext(record) && !beat.Mtls, err
 }
 

@@ -38,6 +38,12 @@ func (c Editor) noteSwitch(record *statev1.Connections) error {
 		return nil
 	}
 	replaced, chosen := changedPrimaries(before, rule)
+	if before.GetLost() && len(chosen) > 0 && len(replaced) == 0 {
+		replaced, err = c.possiblyFormer(rule)
+		if err != nil {
+			return err
+		}
+	}
 	changed := len(chosen) > 0 || len(replaced) > 0 || rule.Balanced != before.GetBalanced()
 	if changed && rule.Epoch == before.GetEpoch() {
 		rule.Epoch = c.nextEpoch(rule)
@@ -118,6 +124,9 @@ func (c Editor) Confirm(state *statev1.EndpointState, applied *donav1.PrimaryAss
 		return nil
 	}
 	e := state.Endpoint
+	if err := c.adoptReported(e.Id, applied); err != nil {
+		return err
+	}
 	record, err := c.load()
 	if err != nil || record.Handover == nil {
 		return corruption.Ignore(err)
@@ -147,6 +156,9 @@ func tcpRoles(record *statev1.Connections) *donav1.TcpRoles {
 	primaries := &donav1.PrimaryAssignment{Epoch: record.Tcp.GetEpoch(), ByRegion: map[string]*donav1.AssignedPrimary{}}
 	for region, primary := range record.Tcp.GetPrimaries() {
 		primaries.ByRegion[region] = &donav1.AssignedPrimary{Id: primary.Id, Region: primary.Region}
+	}
+	if len(primaries.ByRegion) > 0 { // even a choice from before there were epochs outranks a withdrawn one
+		primaries.Epoch = max(primaries.Epoch, 1)
 	}
 	roles := &donav1.TcpRoles{Primaries: primaries, Balanced: record.Tcp.GetBalanced()}
 	if slices.ContainsFunc(record.Handover.GetFormer(), (*statev1.FormerPrimary).GetAwaited) {

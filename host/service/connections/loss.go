@@ -32,11 +32,14 @@ const (
 	withdrawnReason = "the store has lost data, and no copy of the rules survived"
 )
 
-// SnapshotEpoch returns the epoch that callers get. They take 0 for a host that keeps no epochs.
-func SnapshotEpoch(rule *statev1.TcpRule) uint64 { return max(rule.GetEpoch(), 1) }
-
-// PrimaryLost reports whether the callers may know a primary that the hosts do not.
-func (g Group) PrimaryLost() bool { return g.rule.Lost && len(g.callers.assigned(g.rule)) == 0 }
+// Order returns the fields by which the group's callers decide whether to keep a primary that they
+// know. They take the epoch 0 for a host that keeps no epochs, and then keep none.
+func (g Group) Order() (epoch uint64, lost bool) {
+	if g.callers.boundary != "" && !slices.ContainsFunc(g.callers.regions, g.callers.reaches) {
+		return 0, false // their snapshot cannot express that no region is allowed
+	}
+	return max(g.rule.Epoch, 1), g.rule.Lost && !g.rule.Balanced && len(g.callers.assigned(g.rule)) == 0
+}
 
 func chosenBefore(rule *statev1.TcpRule, loss time.Time) bool {
 	return !loss.IsZero() && rule.Epoch < uint64(loss.UnixMilli())
@@ -83,6 +86,19 @@ func (c Editor) withdraw(record *statev1.Connections) error {
 	return c.auditRecovered(c.manager.host, nil, previous, withdrawnReason)
 }
 
+// recoverPrimaries uses what a registration shows about the primaries. listed says that the store has the endpoint.
+func (c Editor) recoverPrimaries(beat *donav1.EndpointHeartbeat, listed bool) error {
+	if !listed {
+		if err := c.noteStranger(beat); err != nil {
+			return err
+		}
+	}
+	if !beat.Mtls {
+		return nil
+	}
+	return c.adoptReported(beat.EndpointId, beat.AppliedPrimaries)
+}
+
 // noteStranger runs when a TCP endpoint registers that the store does not list. Soon after a loss, it may
 // be the primary that the store has forgotten, or a replica that must not take its place.
 func (c Editor) noteStranger(beat *donav1.EndpointHeartbeat) error {
@@ -110,8 +126,7 @@ func (c Editor) noteStranger(beat *donav1.EndpointHeartbeat) error {
 }
 
 // adoptReported takes the primaries that a port enforces, if they are from a choice that the store has lost.
-func (c Editor) adoptReported(beat *donav1.EndpointHeartbeat) error {
-	reported := beat.AppliedPrimaries
+func (c Editor) adoptReported(endpoint string, reported *donav1.PrimaryAssignment) error {
 	if len(reported.GetByRegion()) == 0 || reported.Epoch > maxEpoch {
 		return nil
 	}
@@ -134,8 +149,19 @@ func (c Editor) adoptReported(beat *donav1.EndpointHeartbeat) error {
 	for region, primary := range reported.ByRegion {
 		rule.Primaries[region] = &statev1.PrimaryEndpoint{Id: primary.GetId(), Region: primary.GetRegion()}
 	}
-	reason := "the store had lost this choice, and endpoint " + beat.EndpointId + " reported it"
+	reason := "the store had lost this choice, and endpoint " + endpoint + " reported it"
 	return cmp.Or(c.saveRecovered(record), c.auditRecovered(c.manager.host, allPrimaries(rule), previous, reason))
+}
+
+// possiblyFormer lists the endpoints that may have served the callers whose primary the hosts had lost.
+func (c Editor) possiblyFormer(rule *statev1.TcpRule) (ids []primaryID, err error) {
+	endpoints, err := c.manager.services.Endpoints(c.tx, c.service)
+	for _, e := range endpoints {
+		if !IsPrimary(rule, e.Endpoint) {
+			ids = append(ids, endpointID(e.Endpoint))
+		}
+	}
+	return ids, corruption.Ignore(err)
 }
 
 // saveRecovered stores an earlier choice. Unlike a new one, it keeps its epoch, and fences nothing.

@@ -131,18 +131,18 @@ func (r *rulesRun) cutOff(s step) (reconnect func()) {
 	}
 }
 
-func (r *rulesRun) stop(s step, p *systest.Process) {
-	r.history.event("FAULT stopping %s", p.Name)
+func (d *deployment) stop(s step, p *systest.Process) {
+	d.history.event("FAULT stopping %s", p.Name)
 	if s.abrupt {
 		p.Kill()
 	} else if p.Stop(systest.Patience) {
-		r.history.violate(recovery, p.Name+" did not exit on SIGTERM")
+		d.history.violate(recovery, p.Name+" did not exit on SIGTERM")
 	}
 }
 
-func (r *rulesRun) stopHosts(s step, hosts ...*systest.Host) (start func()) {
+func (d *deployment) stopHosts(s step, hosts ...*systest.Host) (start func()) {
 	for _, h := range hosts {
-		r.stop(s, h.Process)
+		d.stop(s, h.Process)
 	}
 	return func() {
 		for _, h := range hosts {
@@ -151,9 +151,9 @@ func (r *rulesRun) stopHosts(s step, hosts ...*systest.Host) (start func()) {
 	}
 }
 
-func (r *rulesRun) eraseRedis() { systest.Must(r.t, r.Redis.Do(systest.RedisPassword, "FLUSHALL")) }
+func (d *deployment) eraseRedis() { systest.Must(d.t, d.Redis.Do(systest.RedisPassword, "FLUSHALL")) }
 
-func (r *rulesRun) embeddedFile() string { return filepath.Join(r.Hosts[0].DataDir, "store.db") }
+func (d *deployment) embeddedFile() string { return filepath.Join(d.Hosts[0].DataDir, "store.db") }
 
 // replaceEmbedded is loseStore for a host that is stopped while its store is deleted and replaced.
 func (r *rulesRun) replaceEmbedded(s step, replace func()) {

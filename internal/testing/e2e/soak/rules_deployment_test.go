@@ -129,9 +129,9 @@ func (r *rulesRun) setIngress() {
 }
 
 // until ends the run unless the checks pass in time.
-func (r *rulesRun) until(goal string, checks ...func() error) {
-	if !r.await(goal, checks...) {
-		r.t.FailNow()
+func (d *deployment) until(goal string, checks ...func() error) {
+	if !d.await(goal, checks...) {
+		d.t.FailNow()
 	}
 }
 

@@ -3,7 +3,8 @@
 // Package soak tests the availability, safety and recovery guarantees. It runs a whole
 // deployment under faults and an operator's actions, both drawn from a seed, while an observer
 // that uses no Dodona code on the request path records what happens. A second scenario, in the
-// files rules_*, tests that no loss or restart loosens a rule. Run both with make soak.
+// files rules_*, tests that no loss or restart loosens a rule. A third, in the files tcp_*, tests
+// where a database's writes go. Run all with make soak.
 package soak
 
 import (
@@ -28,7 +29,7 @@ import (
 var (
 	firstSeed = flag.String("seed", "0", "first seed, or several with commas; 0 is random, and cover selects seeds that have every kind of action")
 	runs      = flag.Uint64("runs", 0, "number of consecutive seeds")
-	only      = flag.String("only", "", "run only this scenario: faults or rules")
+	only      = flag.String("only", "", "run only this scenario: faults, rules or tcp")
 	listOnly  = flag.Bool("scenarios", false, "print the scenarios without running them")
 )
 
@@ -128,8 +129,8 @@ type trial struct {
 }
 
 func selectedTrials() (trials []trial, err error) {
-	if !slices.Contains([]string{"", "faults", "rules"}, *only) {
-		return nil, fmt.Errorf("the scenario must be faults or rules, got %q", *only)
+	if !slices.Contains([]string{"", "faults", "rules", "tcp"}, *only) {
+		return nil, fmt.Errorf("the scenario must be faults, rules or tcp, got %q", *only)
 	}
 	faultSeeds, err := selectedSeeds(coveringSeeds)
 	if err != nil {
@@ -146,6 +147,14 @@ func selectedTrials() (trials []trial, err error) {
 	for _, seed := range ruleSeeds {
 		s := newRulesScenario(seed)
 		trials = append(trials, trial{fmt.Sprint("rules-", seed), s, func(t *testing.T, programs string) { runRules(t, programs, s) }})
+	}
+	tcpSeeds, err := selectedSeeds(coveringTCPSeeds)
+	if err != nil {
+		return nil, err
+	}
+	for _, seed := range tcpSeeds {
+		s := newTCPScenario(seed)
+		trials = append(trials, trial{fmt.Sprint("tcp-", seed), s, func(t *testing.T, programs string) { runTCP(t, programs, s) }})
 	}
 	return slices.DeleteFunc(trials, func(each trial) bool { return !strings.HasPrefix(each.name, *only) }), nil
 }
