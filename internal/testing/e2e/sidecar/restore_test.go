@@ -15,6 +15,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/testing/e2e/shell"
 	"github.com/dodona-project/dodona/internal/testing/systest"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // A tally is a database that counts the rows that it gets, one for each line.
@@ -64,15 +65,18 @@ func (s *system) expectNoRows(db *tally) {
 	}
 }
 
-// awaitCurrentWatchers waits until some callers have the current snapshot of db.
-func (s *system) awaitCurrentWatchers(n int) {
+// tryDona runs an operator's command once, and returns both of its output streams.
+func (s *system) tryDona(command string) (output string, code int) {
+	env := []string{"DONA_HOST=" + s.cluster.Hosts[0].GRPC, "DONA_IDENTITY=" + s.cluster.Admin}
+	return s.Exec(env, s.Program("dona"), strings.Fields(command)...)
+}
+
+// awaitCurrentCaller waits until a caller has the host's snapshot of db.
+func (s *system) awaitCurrentCaller() {
 	s.Helper()
-	systest.Eventually(s, func() error {
-		out, err := s.cluster.Dona("--json status db")
-		if want := fmt.Sprintf(`"onCurrentVersion":%d`, n); !strings.Contains(strings.Join(strings.Fields(string(out)), ""), want) {
-			return errors.Join(fmt.Errorf("the status lacks %s: %s", want, out), err)
-		}
-		return nil
+	systest.Until(s, "a caller has the current snapshot", func() bool {
+		status, _ := donav1.NewControlPlaneClient(s.cluster.Hosts[0].Conn).GetStatus(s.Context(), &donav1.GetStatusRequest{Service: "db"})
+		return status.GetWatchers().GetOnCurrentVersion() > 0
 	})
 }
 
@@ -92,9 +96,9 @@ func TestRestoreDoesNotUndoASwitch(t *testing.T) {
 			host := s.cluster.Hosts[0]
 			host.Kill()
 			s.Must(errors.Join(os.Remove(filepath.Join(host.DataDir, "store.db")), os.Remove(filepath.Join(host.DataDir, "rules.cache"))))
-			restoring, _ := s.Exec(nil, s.Program("dona"), "store", "restore", "old.backup", "--data-dir", host.DataDir)
+			restoring, _ := s.tryDona("store restore old.backup --data-dir " + host.DataDir)
 			host.Launch()
-			s.awaitCurrentWatchers(1)
+			s.awaitCurrentCaller()
 			_, late := s.caller("late", "tcp:db", "")
 			check := func() {
 				t.Helper()
@@ -106,7 +110,7 @@ func TestRestoreDoesNotUndoASwitch(t *testing.T) {
 				}
 			}
 			check()
-			releasing, _ := s.Exec(nil, s.Program("dona"), "store", "release", "--reason", "test")
+			releasing, _ := s.tryDona("store release --reason test")
 			check()
 			for _, output := range []string{restoring, releasing} {
 				if !strings.Contains(output, "the TCP service db") {
@@ -202,7 +206,7 @@ func TestSwitchWhileAReplicaOfTheStoreIsMissing(t *testing.T) {
 	})
 	apply := func(command string) {
 		t.Helper()
-		if output, code := s.Exec(nil, s.Program("dona"), strings.Fields(command)...); code != 0 || !strings.Contains(output, "not replicated") {
+		if output, code := s.tryDona(command); code != 0 || !strings.Contains(output, "not replicated") {
 			t.Fatalf("dona %s exits %d: %s", command, code, output)
 		}
 	}
