@@ -155,7 +155,6 @@ func (h *Host) wire() error {
 	fleet := members.NewMonitor(st.Store, &h.alarms, h.log.Named("members"))
 	h.metrics.MustRegister(tracker, fleet)
 
-	h.alarms.Poll("outage", tracker.Alarms)
 	h.alarms.Poll("certificate", tracker.CertificateAlarms)
 	h.alarms.PollTexts("residency", control.Presence.Alarms)
 	h.alarms.Poll("missing_caller", control.Presence.MissingAlarms)
@@ -195,6 +194,7 @@ func (h *Host) wire() error {
 		loop.New("xds audit", func(ctx context.Context) error { return control.AuditXDSCallers(ctx, h.log.Named("xds")) }),
 	}, auditJobs.Loops(), servicejobs.Loops(servicejobs.Options{
 		Store: st.Store, Plane: plane, Sessions: p.sessions, Revocations: h.identity.Revocations(), TrustDomain: c.TrustDomain, Alarms: &h.alarms, Logger: h.log,
+		Outages: tracker.Alarms,
 	}))
 	h.planes = p
 	return h.openAPI(control, checks.Broker, p.pool)

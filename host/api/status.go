@@ -147,7 +147,7 @@ func (s *ControlPlane) alarmsFor(service string) (lines []string) {
 		}
 	}
 	active := s.Alarms()
-	for _, text := range slices.Concat(active["controller"], active["certificate"]) {
+	for _, text := range slices.Concat(active["controller"], active["certificate"], active["sharing"]) {
 		if text, ok := strings.CutPrefix(text, "service "+service+": "); ok {
 			lines = append(lines, text)
 		}

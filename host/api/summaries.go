@@ -106,7 +106,8 @@ func (v summaryViews) overview(ctx context.Context, name string) (found *donav1.
 		found, overviewErr = v.c.Plane.Overview(tx, name)
 		current, rolloutErr := v.c.Rollouts.Current(tx, name)
 		stats, statsErr := v.c.Rollouts.Stats(tx, name, wall)
-		for _, err := range []error{overviewErr, rolloutErr, statsErr} {
+		tcpErr := addTCPSummary(tx, v.c.Plane, found)
+		for _, err := range []error{overviewErr, rolloutErr, statsErr, tcpErr} {
 			if errors.Is(err, store.ErrDamaged) {
 				found.Error = corruptService
 			} else if err != nil {
@@ -122,10 +123,15 @@ func (v summaryViews) overview(ctx context.Context, name string) (found *donav1.
 
 func (v summaryViews) attention(ctx context.Context, name string) (*donav1.ServiceSummary, error) {
 	var current *donav1.RolloutDetail
+	var tcp *donav1.ServiceSummary
 	err := v.c.Store.View(ctx, func(tx store.ReadTx) (err error) {
+		tcp = &donav1.ServiceSummary{Service: name}
 		current, err = v.c.Rollouts.Current(tx, name)
-		return err
+		return cmp.Or(err, addTCPSummary(tx, v.c.Plane, tcp))
 	})
+	if err == nil && len(callerhealth.TroubledPrimaries(tcp.Connections)) > 0 {
+		return v.overview(ctx, name)
+	}
 	headline := current.GetStatus().GetSummary()
 	if err != nil || headline == nil {
 		return nil, err
@@ -145,7 +151,7 @@ func (v summaryViews) status(ctx context.Context, name string) (*donav1.ServiceS
 	var crossing string
 	err := v.c.Store.View(ctx, func(tx store.ReadTx) error {
 		reply = &donav1.StatusReply{}
-		var errs [5]error // continuing after a cache miss lets a remote store batch the reads
+		var errs [6]error // continuing after a cache miss lets a remote store batch the reads
 		exists, errs[0] = v.c.Plane.Exists(tx, name)
 		reply.Rollout, errs[1] = v.c.Rollouts.Status(tx, name)
 		outage, errs[2] = callerhealth.HasOutage(tx, name)
@@ -155,6 +161,11 @@ func (v summaryViews) status(ctx context.Context, name string) (*donav1.ServiceS
 		if err == nil {
 			reply.Config = built.Config
 			reply.Traffic, errs[4] = built.Traffic(tx)
+			var tcp *donav1.StatusReply
+			tcp, errs[5] = tcpStatus(tx, built)
+			if tcp != nil {
+				reply.Config, reply.Connections, reply.Shared = tcp.Config, tcp.Connections, tcp.Shared
+			}
 		}
 		return cmp.Or(errs[:]...)
 	})
@@ -183,7 +194,9 @@ func briefStatus(reply *donav1.StatusReply) *donav1.ServiceSummary {
 	if reply.Health.Outage != nil {
 		brief.Outage = reply.Health.Summary
 	}
-	return &donav1.ServiceSummary{Service: config.Service, Rollout: reply.Rollout, Traffic: reply.Traffic, Status: brief}
+	summary := &donav1.ServiceSummary{Service: config.Service, Rollout: reply.Rollout, Traffic: reply.Traffic, Status: brief}
+	addTCPBrief(summary, reply)
+	return summary
 }
 
 func (v summaryViews) ingresses(ctx context.Context, name string) (*donav1.ServiceSummary, error) {

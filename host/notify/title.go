@@ -28,6 +28,8 @@ var alarmTitles = map[string]string{
 	"residency":       "a caller's region needs attention",
 	IncidentSource:    "the release needs attention",
 	"session":         "too many endpoints were lost at the same time",
+	"sharing":         "every service may call a TCP service",
+	"silent_primary":  "a primary has lost contact with the hosts",
 	"snapshot":        "a snapshot is incomplete",
 	"store":           "the store needs attention",
 	"supply":          "a proxy list needs attention",

@@ -41,8 +41,8 @@ func (s *Snapshot) AddConnectionStatus(tx store.ReadTx, reply *donav1.StatusRepl
 		}
 	}
 	s.addTCPStatus(reply)
-	if !status.PlaintextAccepted {
-		return nil
+	if err := (primaryReview{tx, s, reply}).run(); err != nil || !status.PlaintextAccepted {
+		return err
 	}
 	return connections.AddPlaintextCallers(tx, s.Config.Service, status)
 }
@@ -64,7 +64,7 @@ func (s *Snapshot) primaries() (all []*donav1.Primary) {
 // be reached around it.
 func (s *Snapshot) connectionWarnings() (warnings []string) {
 	for _, primary := range s.primaries() {
-		if primary.Problem != "" {
+		if primary.Problem != "" && primary.EndpointId == "" { // an unavailable one is the status's headline
 			warnings = append(warnings, primary.Problem)
 		}
 	}

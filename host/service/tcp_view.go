@@ -1,7 +1,6 @@
 package service
 
 import (
-	"fmt"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -55,7 +54,7 @@ func keepPrimary(tx store.ReadTx, s *Snapshot) error {
 		rules.Primary = connections.NoPrimary
 	}
 	s.primary = &donav1.Primary{Boundary: s.Boundary(), EndpointId: id}
-	if len(s.endpoints) == 0 || s.endpoints[0].message.LbWeight == 0 {
+	if id == "" { // primaryReview describes any other
 		s.primary.Problem = group.Problem(s.Config.Service, messages(s.stored))
 	}
 	if len(s.endpoints) == 0 {
@@ -64,9 +63,6 @@ func keepPrimary(tx store.ReadTx, s *Snapshot) error {
 			return err
 		}
 		s.endpoints = only(unconfirmed, id, region)
-		if len(s.endpoints) > 0 {
-			s.primary.Problem = fmt.Sprintf("primary %s has lost contact with the hosts or fails their probe; callers still connect to it", id)
-		}
 	}
 	s.Config.Endpoints = messages(s.endpoints)
 	return nil

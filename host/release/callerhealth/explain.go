@@ -64,6 +64,10 @@ func Explain(tx store.ReadTx, plane Plane, status *donav1.StatusReply) (*donav1.
 		d.Unroutable += count
 	}
 	d.summarize()
+	if d.explainPrimaries() {
+		d.explainCallers(weightsVersion)
+		return d.ServiceHealth, nil
+	}
 	for _, variant := range d.expected(weights) {
 		if d.eligible(variant) {
 			d.explainFailures(variant)

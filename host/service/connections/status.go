@@ -43,7 +43,7 @@ func (g Group) Primary() (id, region string) {
 	return primary.id, primary.region
 }
 
-// Problem explains why the group gets no connection, given the service's registered endpoints.
+// Problem explains why the group has no primary, given the service's registered endpoints.
 func (g Group) Problem(service string, endpoints []*donav1.Endpoint) string {
 	if problem := g.outsideProblem(service, endpoints); problem != "" {
 		return problem
@@ -55,8 +55,6 @@ func (g Group) Problem(service string, endpoints []*donav1.Endpoint) string {
 	switch {
 	case len(assigned) > 1:
 		cause = "they have used different primaries (" + stored.Abridge(primaryNames(assigned)) + ")"
-	case len(assigned) == 1 && callers.reaches(assigned[0].region):
-		return fmt.Sprintf("%s get no connection while their primary %s is unavailable; restart it with the same ID, or switch with %s", callers, assigned[0].id, command)
 	case !reachable:
 		return fmt.Sprintf("%s get no connection: there is no endpoint that they may use", callers)
 	case len(assigned) == 1:

@@ -27,6 +27,7 @@ type Options struct {
 	Revocations *identity.Revocations
 	TrustDomain string
 	Alarms      *alarm.Set
+	Outages     func() []alarm.Alarm // of the services whose callers fail
 	Logger      hclog.Logger
 }
 
@@ -40,6 +41,7 @@ func Loops(o Options) []loop.Loop {
 		loop.New("crossings", o.followCrossings),
 		loop.New("exposures", o.auditExposures),
 		loop.New("sharing upgrade", o.upgradeSharing),
+		loop.New("primary alarms", o.watchPrimaries),
 		loop.New("collector", o.removeInactive),
 	}
 }

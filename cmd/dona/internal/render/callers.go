@@ -2,6 +2,7 @@ package render
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -10,9 +11,12 @@ import (
 // experience shows what a service's callers get, and why.
 func (s Style) experience(reply *donav1.StatusReply) (lines []string) {
 	h := reply.GetHealth()
+	isHeadline := func(p *donav1.Primary) bool { return p.GetProblem() != "" && p.GetProblem() == h.GetSummary() }
 	switch {
 	case h.GetFailing():
 		lines = append(lines, s.Warn("FAILING: "+Clean(h.Summary)))
+	case slices.ContainsFunc(reply.GetConnections().GetPrimaries(), isHeadline):
+		lines = append(lines, s.Warn("WARNING: "+Clean(h.Summary)))
 	case h.GetSummary() != "":
 		lines = append(lines, Clean(h.Summary))
 	}

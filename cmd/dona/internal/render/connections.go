@@ -9,6 +9,8 @@ import (
 
 func mtlsState(e *donav1.Endpoint, connections *donav1.ConnectionStatus) string {
 	switch {
+	case connections.GetTcp() && e.GetVariant() == "": // a primary of which only the ID is known
+		return "-"
 	case !e.GetMtls():
 		return "no"
 	case connections.GetExposedAddresses()[e.GetId()] != "":
@@ -18,36 +20,16 @@ func mtlsState(e *donav1.Endpoint, connections *donav1.ConnectionStatus) string 
 }
 
 // connectionPolicy shows whether a service accepts plaintext, and the primaries of a TCP service.
-func connectionPolicy(reply *donav1.StatusReply, line func(name, value string) string) (out []string) {
-	connections, service := reply.GetConnections(), Clean(reply.GetConfig().GetService())
-	switch policy := reply.GetPolicy(); {
-	case policy == nil || policy.Plaintext == nil:
-	case !policy.GetPlaintext():
-		out = append(out, line("plaintext", "forbidden"))
-	case connections.GetTcp(): // its mTLS ports never accept it
-		out = append(out, line("plaintext", "endpoints without mTLS may serve; to forbid that: dona policy set "+service+" --plaintext=false"))
-	default:
-		out = append(out, line("plaintext", "accepted; to forbid it: dona policy set "+service+" --plaintext=false"))
-	}
-	primaries := connections.GetPrimaries()
-	for _, primary := range primaries {
-		text := orDefault(primary.GetEndpointId(), "none")
-		if primary.GetEndpointId() != "" && primary.GetProblem() != "" {
-			text += " (unavailable)"
-		}
-		if boundary := primary.GetBoundary(); boundary != "" {
-			text += " for callers in boundary " + Clean(boundary)
-		} else if len(primaries) > 1 {
-			text += " for callers outside every boundary"
-		}
-		out = append(out, line("primary", text))
-	}
-	if waiting := connections.GetWaitingEndpoints(); len(waiting) > 0 {
-		id := "ENDPOINT"
-		if len(waiting) == 1 {
-			id = Clean(waiting[0])
-		}
-		out = append(out, line("waiting", fmt.Sprintf("%s; to switch: dona policy set %s --primary %s", list(waiting, ""), service, id)))
+func connectionPolicy(reply *donav1.StatusReply, line func(name, value string) string) []string {
+	out, command := tcpPolicy(reply, line), "dona policy set "+Clean(reply.GetConfig().GetService())+" --plaintext=false"
+	policy := reply.GetPolicy()
+	switch decided := policy != nil && policy.Plaintext != nil; {
+	case decided && !policy.GetPlaintext():
+		return append(out, line("plaintext", "forbidden, so mTLS is required"))
+	case reply.GetConnections().GetTcp(): // its mTLS ports never accept it
+		return append(out, line("plaintext", "endpoints without mTLS may serve; to require mTLS: "+command))
+	case decided:
+		return append(out, line("plaintext", "accepted; to forbid it: "+command))
 	}
 	return out
 }

@@ -31,7 +31,7 @@ func TestStatusNamesPlaintextCallers(t *testing.T) {
 
 func TestStatusNamesThePrimaries(t *testing.T) {
 	expectStatusLines(t, &donav1.StatusReply{
-		Config: &donav1.ConfigSnapshot{Service: "db", Endpoints: []*donav1.Endpoint{{Id: "a", LbWeight: 50}, {Id: "b", LbWeight: 50}}},
+		Config: &donav1.ConfigSnapshot{Service: "db", Endpoints: []*donav1.Endpoint{{Id: "a", Variant: "v1", LbWeight: 50}, {Id: "b", Variant: "v1", LbWeight: 50}}},
 		Connections: &donav1.ConnectionStatus{
 			Tcp: true, WaitingEndpoints: []string{"b"},
 			Primaries: []*donav1.Primary{{Boundary: "eu", EndpointId: "a"}, {EndpointId: "c", Problem: "it is gone"}},

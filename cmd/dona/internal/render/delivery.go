@@ -126,6 +126,9 @@ func (s Style) Shared(reply *donav1.StatusReply) []string {
 	if len(shared.GetAllowedRegions()) > 0 {
 		who += ", in " + list(shared.GetAllowedRegions(), "")
 	}
+	if len(shared.GetConsumers()) == 0 {
+		who += "; to admit one: dona share add " + Clean(shared.GetService()) + " --consumer SERVICE"
+	}
 	named := slices.DeleteFunc(slices.Clone(shared.GetConsumers()), func(name string) bool { return name == "*" })
 	if len(named) > 0 && len(named) < len(shared.GetConsumers()) {
 		who += "; server-only flags with " + list(named, "")

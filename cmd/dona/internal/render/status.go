@@ -58,7 +58,7 @@ func (s Style) Status(reply *donav1.StatusReply) []string {
 	if len(reply.GetIngresses()) > 0 {
 		section(s.Ingresses(reply.GetIngresses()))
 	}
-	if reply.GetShared() != nil {
+	if reply.GetShared() != nil || reply.GetConnections() != nil {
 		section(s.Shared(reply))
 	}
 	section(s.callers(reply.GetHealth().GetCallers()))
@@ -177,7 +177,7 @@ func micros(us uint64) string {
 
 func (s Style) endpoints(reply *donav1.StatusReply) []string {
 	connections, starting := reply.GetConnections(), reply.GetStartingEndpoints()
-	endpoints := slices.Concat(reply.GetConfig().GetEndpoints(), starting, connections.GetRefusedEndpoints())
+	endpoints := withAbsentPrimaries(slices.Concat(reply.GetConfig().GetEndpoints(), starting, connections.GetRefusedEndpoints()), connections)
 	if len(endpoints) == 0 {
 		return nil
 	}
@@ -193,33 +193,37 @@ func (s Style) endpoints(reply *donav1.StatusReply) []string {
 	})
 	weights := planWeights(reply.GetConfig())
 	for i, e := range sortedEndpoints {
-		if i == endpointLines {
-			break
+		if i >= endpointLines && primaryWithID(connections, e.GetId()) == nil {
+			continue
 		}
-		weight := weights[e.GetId()]
-		switch {
+		weight, waits := weights[e.GetId()], slices.Contains(connections.GetWaitingEndpoints(), e.GetId())
+		switch condition := primaryCondition(primaryWithID(connections, e.GetId())); {
+		case condition != "":
+			weight = "primary, " + condition
 		case slices.Contains(starting, e):
 			weight = "starting"
 		case slices.Contains(connections.GetRefusedEndpoints(), e):
 			weight = "excluded"
 		case e.GetLbWeight() == 0:
 			weight = "draining"
-		case slices.Contains(connections.GetWaitingEndpoints(), e.GetId()):
+		case waits && slices.Contains(connections.GetReplicas(), e.GetId()):
+			weight = "replica"
+		case waits:
 			weight = "waiting"
-		case connections.GetTcp():
+		case connections.GetTcp() && !connections.GetBalanced():
 			weight = "primary"
 		}
-		row := []string{Clean(e.GetId()), Clean(e.GetAddress()), Clean(e.GetVariant()), dash(e.GetRegion()), dash(e.GetZone()), weight}
+		row := []string{Clean(e.GetId()), dash(e.GetAddress()), dash(e.GetVariant()), dash(e.GetRegion()), dash(e.GetZone()), weight}
 		if showsMTLS {
 			row = append(row, mtlsState(e, connections))
 		}
 		t.add(row...)
 	}
 	lines := t.lines(s)
-	if more := len(endpoints) - endpointLines; more > 0 {
+	if more := len(endpoints) - (len(t.rows) - 1); more > 0 {
 		lines = append(lines, s.Dim(fmt.Sprintf("and %d more (use --json to list all)", more)))
 	}
-	if connections.GetTcp() {
+	if connections.GetTcp() && !connections.GetBalanced() {
 		return lines
 	}
 	return append(lines, s.zoneWeightsNote(reply.GetConfig().GetPlan())...)
@@ -267,7 +271,8 @@ func (s Style) Policy(reply *donav1.StatusReply) []string {
 		out = append(out, line("boundary", "callers inside a boundary use only its endpoints: "+list(names, "")))
 	}
 	out = append(out, connectionPolicy(reply, line)...)
-	balanced := !reply.GetConnections().GetTcp()
+	tcp := reply.GetConnections().GetTcp()
+	balanced := !tcp || reply.GetConnections().GetBalanced()
 	if balanced {
 		out = append(out, line("strategy", orDefault(p.GetStrategy(), "default")+config(p.GetStrategyConfig())))
 	}
@@ -296,7 +301,7 @@ func (s Style) Policy(reply *donav1.StatusReply) []string {
 	if p.GetLastResortDisabled() {
 		out = append(out, line("fallback", "last-resort routing is off"))
 	}
-	if balanced && p.GetHoldNewVariants() {
+	if !tcp && p.GetHoldNewVariants() {
 		text := "new variants get no traffic until a rollout, weight or flag selects them"
 		if !p.GetLastResortDisabled() {
 			text += ", except as a last resort"
@@ -317,7 +322,7 @@ func config(c *structpb.Struct) string {
 	return "  " + Clean(strings.ReplaceAll(string(raw), `, "`, `,"`))
 }
 
-// Overview is the table of all services.
+// Overview is the table of all services, and then that of the TCP services.
 func (s Style) Overview(replies []*donav1.ServiceSummary) []string {
 	t := &table{right: columns(1, 2, 3)}
 	t.paint = func(row, col int) string {
@@ -343,7 +348,7 @@ func (s Style) Overview(replies []*donav1.ServiceSummary) []string {
 		t.add(Clean(r.GetService()), strconv.FormatUint(c.GetVersion(), 10), strconv.Itoa(int(c.GetEndpoints())),
 			strconv.Itoa(int(c.GetFlags())), orDefault(strings.Join(weights, ", "), "-"), rollout)
 	}
-	return t.lines(s)
+	return append(t.lines(s), s.tcpOverview(replies)...)
 }
 
 func sorted[V any](m map[string]V) []string {
