@@ -1,6 +1,7 @@
 // Decides which services the overview lists by their headline, and in which order.
 import type { Alert, ReleaseSummary, ServiceSummary } from "./api.gen";
 import { shareOf } from "./components/split";
+import { isDown, troubledPrimaries } from "./primaries";
 import { levelOf } from "./summary";
 
 /** Most urgent first. */
@@ -27,6 +28,17 @@ function outageHeadline({ service = "" }: Alert, summary?: ReleaseSummary): Head
   return { service, summary: summary?.users_failing ? summary : generic, urgency: "users failing" };
 }
 
+/** Returns no headline unless a primary of the service is down or silent. */
+function primaryHeadlines({ service = "", connections }: ServiceSummary): Headline[] {
+  const [primary] = troubledPrimaries(connections);
+  if (!primary) return [];
+  const summary: ReleaseSummary = {
+    level: isDown(primary) ? "LEVEL_FAILED" : "LEVEL_WARNING",
+    headline: primary.problem,
+  };
+  return [{ service, summary, urgency: isDown(primary) ? "users failing" : "live warning" }];
+}
+
 const byUrgency = (a: Headline, b: Headline) =>
   urgencies.indexOf(a.urgency) - urgencies.indexOf(b.urgency) || levelOf(b.summary).rank - levelOf(a.summary).rank;
 
@@ -43,7 +55,10 @@ export function triage(services: ServiceSummary[], alarms: Alert[]) {
   const summaries = new Map(services.map(({ service, rollout }) => [service, rollout?.summary]));
   const isSummarized = (alarm: Alert) => alarm.kind === "KIND_RELEASE" && Boolean(summaries.get(alarm.service));
   const alarming = new Set(alarms.filter(isSummarized).map((alarm) => alarm.service));
-  const urgent = alarms.filter(isOutage).map((alarm) => outageHeadline(alarm, summaries.get(alarm.service)));
+  const primaries = services.flatMap(primaryHeadlines);
+  const hasPrimaryHeadline = ({ service }: Alert) => primaries.some((headline) => headline.service === service);
+  const outages = alarms.filter((alarm) => isOutage(alarm) && !hasPrimaryHeadline(alarm));
+  const urgent = [...primaries, ...outages.map((alarm) => outageHeadline(alarm, summaries.get(alarm.service)))];
   const inOutage = new Set(urgent.map(({ service }) => service));
   const notices: Headline[] = [];
   for (const item of services) {
@@ -55,9 +70,10 @@ export function triage(services: ServiceSummary[], alarms: Alert[]) {
     const needsPerson = summary.needs_attention || headline.urgency === "users failing";
     (needsPerson ? urgent : notices).push(headline);
   }
+  const isSilentPrimary = (alarm: Alert) => alarm.source === "silent_primary" && hasPrimaryHeadline(alarm);
   return {
     urgent: urgent.sort(byUrgency),
     notices: notices.sort(byUrgency),
-    otherAlarms: alarms.filter((alarm) => !isOutage(alarm) && !isSummarized(alarm)),
+    otherAlarms: alarms.filter((alarm) => !isOutage(alarm) && !isSummarized(alarm) && !isSilentPrimary(alarm)),
   };
 }

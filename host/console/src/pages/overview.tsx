@@ -11,6 +11,7 @@ import { usePermissions } from "../session";
 import { Alarms } from "./overview-alarms";
 import { Headlines, useAttention } from "./overview-attention";
 import { PoolSummary } from "./overview-pool";
+import { expectedEndpoints, TCPNote } from "./service-primary";
 
 function LiveRollout({ summary: { service, traffic, rollout = {} } }: { summary: ServiceSummary }) {
   return (
@@ -69,6 +70,7 @@ function Services({ rows, filtered }: { rows?: ServiceSummary[]; filtered: boole
           (s) => (
             <>
               <a href={serviceLink(s.service)}>{s.service}</a>
+              {s.connections && <TCPNote summary={s} />}
               {s.error && <p class="bad">{s.error}</p>}
             </>
           ),
@@ -76,9 +78,9 @@ function Services({ rows, filtered }: { rows?: ServiceSummary[]; filtered: boole
         [
           "Endpoints",
           (s) =>
-            s.endpoints && (
-              <span class={num(s.serving_endpoints) < s.endpoints ? "warn" : ""}>
-                {count(s.serving_endpoints)} of {count(s.endpoints)}
+            expectedEndpoints(s) > 0 && (
+              <span class={num(s.serving_endpoints) < expectedEndpoints(s) ? "warn" : ""}>
+                {count(s.serving_endpoints)} of {count(expectedEndpoints(s))}
               </span>
             ),
           "number",

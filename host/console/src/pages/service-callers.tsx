@@ -1,20 +1,23 @@
 import type { StatusReply } from "../api.gen";
 import { Ago, Badge, Card, Notice } from "../components/layout";
 import { Table } from "../components/table";
-import { num } from "../format";
+import { capitalize, num, printable } from "../format";
+import { troubledPrimaries } from "../primaries";
 import { covers } from "../summary";
 
 /** What callers experience, and why. */
-export function Experience({ status: { health = {}, rollout } }: { status: StatusReply }) {
+export function Experience({ status: { health = {}, rollout, connections } }: { status: StatusReply }) {
   const { summary = "", failing, outage } = health;
   const causes = health.causes?.filter((text) => !covers(rollout?.summary, text)) ?? [];
   // The card of the release reports the same failures, so they get no banner of their own.
   const onCard = Boolean(rollout?.summary?.details) && !outage && causes.length === 0;
-  const sentence = `${summary.charAt(0).toUpperCase()}${summary.slice(1)}.`;
+  const namesPrimary = troubledPrimaries(connections).length > 0;
+  // That headline can end with a command, which must not get a period.
+  const sentence = printable(capitalize(summary)) + (namesPrimary ? "" : ".");
   return (
     <>
-      {failing && !onCard ? (
-        <Notice tone="bad">
+      {(failing && !onCard) || namesPrimary ? (
+        <Notice tone={failing ? "bad" : "warn"}>
           <strong>{sentence}</strong>
         </Notice>
       ) : (

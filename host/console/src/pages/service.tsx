@@ -17,6 +17,7 @@ import { Endpoints, endpointRows } from "./service-endpoints";
 import { Explain } from "./service-explain";
 import { Flags } from "./service-flags";
 import { History } from "./service-history";
+import { Connections, mtlsRule, whoMayCall } from "./service-primary";
 import { SummaryCard } from "./summary-card";
 
 function Release({ rollout }: { rollout: RolloutStatus }) {
@@ -91,7 +92,9 @@ function Variants({ service, status }: { service: string; status: StatusReply })
   );
 }
 
-function Configuration({ status: { policy = {}, watchers = {}, ingresses, shared } }: { status: StatusReply }) {
+function Configuration({ status }: { status: StatusReply }) {
+  const { policy = {}, watchers = {}, ingresses, shared, connections } = status;
+  const { tcp, balanced } = connections ?? {};
   return (
     <Card title="Configuration">
       <Facts
@@ -101,10 +104,11 @@ function Configuration({ status: { policy = {}, watchers = {}, ingresses, shared
             : "None on this host",
           "Of those, xDS": watchers.xds_clients && count(watchers.xds_clients),
           Residency: policy.residency?.allowed_regions?.join(", ") ?? "Any region",
-          Strategy: policy.strategy ?? "Default",
+          Strategy: (!tcp || balanced) && (policy.strategy ?? "Default"),
           "Health probe": policy.probe ?? "None",
           Ingress: ingresses?.map((rule) => `${rule.host}${rule.path_prefix ?? ""}`).join(", "),
-          "Shared with": shared?.consumers?.join(", "),
+          mTLS: !tcp && mtlsRule(status),
+          "Who may call": !tcp && whoMayCall(shared),
         }}
       />
     </Card>
@@ -119,11 +123,27 @@ function Panels({ service, status }: { service: string; status: StatusReply }) {
       <Configuration status={status} />
     </div>
   );
+  const endpoints = <Endpoints key="endpoints" status={status} />;
+  const connections = (
+    <div key="connections" class="columns">
+      <Connections service={service} status={status} />
+      <Configuration status={status} />
+    </div>
+  );
+  if (status.connections?.tcp)
+    return (
+      <>
+        {endpoints}
+        {connections}
+        <Callers status={status} />
+        <Flags service={service} status={status} />
+      </>
+    );
   const panels: [panel: ComponentChildren, hasContent: boolean][] = [
     [<History key="history" service={service} latest={status.rollout} />, Boolean(status.rollout)],
     [variants, variantNames(status).length > 0],
     [<Flags key="flags" service={service} status={status} />, Boolean(status.config?.flags)],
-    [<Endpoints key="endpoints" status={status} />, endpointRows(status).length > 0],
+    [endpoints, endpointRows(status).length > 0],
     [<Callers key="callers" status={status} />, true],
     [<Explain key="explain" service={service} />, true],
   ];
@@ -134,9 +154,11 @@ export function Service({ service }: { service: string }) {
   const query = useQuery("GetStatus", { service });
   const status = query.data;
   const config = status?.config;
+  const tcp = status?.connections?.tcp;
   return (
     <Page
       title={service}
+      badge={tcp && <Badge tone="neutral">TCP</Badge>}
       parents={[["Overview", "#/"]]}
       note={config && `${plural(config.endpoints?.length, "endpoint")} · Configuration version ${config.version}`}
       actions={
@@ -144,7 +166,7 @@ export function Service({ service }: { service: string }) {
           <a class="button" href={`#/audit?service=${service}`}>
             Audit log
           </a>
-          <StartButton service={service} />
+          {status && !tcp && <StartButton service={service} />}
         </>
       }
     >
@@ -152,9 +174,9 @@ export function Service({ service }: { service: string }) {
         {(status) => (
           <>
             <Experience status={status} />
-            {status.rollout && <Release rollout={status.rollout} />}
+            {status.rollout && !tcp && <Release rollout={status.rollout} />}
             <Notices status={status} />
-            {!status.rollout && (
+            {!status.rollout && !tcp && (
               <div class="row choices">
                 <ReleaseActions service={service} />
               </div>
