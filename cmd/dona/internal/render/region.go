@@ -2,6 +2,7 @@ package render
 
 import (
 	"fmt"
+	"slices"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -33,7 +34,7 @@ func (s Style) RegionEffect(c *donav1.RegionChange) (out []string) {
 		}
 	}
 	section("These callers have been released:", "These callers would be released:", releasedCallers(c.GetReleasedCallers()))
-	section("These callers have lost a service:", "These callers would lose a service:", lostServices(c.GetLostServices()))
+	section("These callers have lost a service:", "These callers would lose a service:", lostServices(c))
 	section("These ingress rules have no endpoint:", "These ingress rules would have no endpoint:", lostIngresses(c.GetLostIngresses()))
 	section("These endpoints get no traffic:", "These endpoints would get no traffic:", excludedEndpoints(c.GetExcludedEndpoints()))
 	if n := c.GetOmitted(); n > 0 {
@@ -87,15 +88,18 @@ func releasedCallers(all []*donav1.ReleasedCaller) *table {
 	return t
 }
 
-func lostServices(all []*donav1.LostService) *table {
+func lostServices(c *donav1.RegionChange) *table {
 	t := &table{right: columns(2)}
 	t.add("CALLER", "REGION", "INSTANCES", "SERVICE", "REASON")
-	for _, l := range all {
+	for _, l := range c.GetLostServices() {
 		reason := "its endpoints are excluded"
+		hasExcluded := slices.ContainsFunc(c.GetExcludedEndpoints(), func(e *donav1.ExcludedEndpoint) bool { return e.GetService() == l.GetService() })
 		if l.GetUnplaced() {
 			reason = "its region is missing, undefined or contradicted"
 		} else if l.GetBoundary() != "" {
 			reason = "no endpoint inside boundary " + Clean(l.GetBoundary())
+		} else if !hasExcluded && c.GetOmitted() == 0 { // otherwise only a TCP service keeps these callers out
+			reason = "they must use the same primary as every boundary: dona policy set " + Clean(l.GetService()) + " --primary ENDPOINT --primary-for " + orDefault(l.GetCallerRegion(), "REGION")
 		}
 		t.add(dash(l.GetCaller()), dash(l.GetCallerRegion()), fmt.Sprint(l.GetInstances()), Clean(l.GetService()), reason)
 	}

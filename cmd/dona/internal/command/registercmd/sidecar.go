@@ -43,7 +43,7 @@ type sidecarFlags struct {
 func (o *options) addSidecarFlags(f *pflag.FlagSet, appAddressUsage string) {
 	f.BoolVar(&o.sidecar.mtls, "mtls", false, "accept mTLS on --address, and forward the callers that the sharing list admits to the application")
 	f.BoolVar(&o.sidecar.ownMTLS, "own-mtls", false, "tell callers that the application accepts mTLS itself, as one with the Go SDK's server does")
-	f.BoolVar(&o.Endpoint.TCP, "tcp", false, "the application serves TCP, as a database does; only one of the service's endpoints gets connections")
+	f.BoolVar(&o.Endpoint.TCP, "tcp", false, "the application serves TCP, as a database does; only the service's primary gets connections, unless an admin has set a strategy")
 	f.StringVar(&o.AppAddress, "app-address", "", appAddressUsage)
 	f.StringArrayVar(&o.sidecar.texts, "call", nil, "give the application a local port for `[tcp:]NAME[=ADDR]`, in $NAME_URL and $NAME_ADDR; ADDR is a fixed [HOST:]PORT or a socket's path; repeatable")
 	f.DurationVar(&o.sidecar.deadPeerTimeout, "dead-peer-timeout", tunnel.DefaultDeadPeerTimeout, "reset a connection of --call tcp: or of --tcp --mtls when the other machine has not responded for this long")
