@@ -13,7 +13,7 @@
 //     scopes that this host served are frozen until 90% of their leases return, for at most
 //     10 s. Explicit deregistration always takes effect.
 //   - Each host expires the leases that it serves. Any host may expire those of a host that
-//     has been silent for four TTLs.
+//     has been silent for four TTLs, but not in the first 10 s after its own start.
 //   - Leases and freezes are store records that use the store's clock, so all hosts agree.
 //
 // Writes are best-effort: heartbeats restore what a crash loses. A busy host batches routine

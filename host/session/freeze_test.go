@@ -401,6 +401,38 @@ func TestSilentHost(t *testing.T) {
 	})
 }
 
+// After an outage of all hosts, the first to return cannot tell which endpoints of the others are alive.
+func TestFirstHostAfterAnOutageWaitsForEveryEndpoint(t *testing.T) {
+	bubble(t, func(r *rig) {
+		r.stop()
+		register := func(host *session.Registry, id string) *session.Stream {
+			s, err := host.Register(r.Context(), session.Registration{Scope: "checkout", ID: id, Payload: &donav1.EndpointHeartbeat{}})
+			if err != nil {
+				r.Fatal(err)
+			}
+			return s
+		}
+		stopped := r.beside("b")
+		register(stopped, "alive")
+		register(stopped, "dead")
+		time.Sleep(10 * ttl)
+
+		first := r.beside("c")
+		sweep := func(d time.Duration, beating ...*session.Stream) {
+			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(beat / 4) {
+				r.beat(beating...)
+				if err := first.Sweep(r.Context()); err != nil {
+					r.Fatal(err)
+				}
+			}
+		}
+		sweep(wait - beat)
+		r.want(2, "during the restart grace")
+		sweep(2*beat, register(first, "alive"))
+		r.want(1, "after it")
+	})
+}
+
 // No host can record that it is alive while the store is unavailable.
 func TestStoreOutageIsNotAHostsSilence(t *testing.T) {
 	bubble(t, func(r *rig) {

@@ -87,6 +87,7 @@ type Registry struct {
 	signed int64         // store clock of the last sign, in ms; the sweep's
 
 	startRevision atomic.Uint64 // the store's revision at Start
+	startedMs     atomic.Int64  // the store's clock at Start
 
 	storeDown atomic.Bool  // the last sweep could not read the store
 	storeBack atomic.Int64 // store clock, in ms, when a sweep could read it again

@@ -2,6 +2,7 @@ package session
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -48,6 +49,10 @@ func (r *Registry) unsign() {
 func (r *Registry) ours(tx store.ReadTx, leases []*statev1.Lease, now int64) (ours []*statev1.Lease, err error) {
 	if !r.shared {
 		return leases, nil
+	}
+	// The other hosts may have stopped too, so that their clients had nowhere to go until now.
+	if now-r.startedMs.Load() < r.rules.Restart.Milliseconds() {
+		return slices.DeleteFunc(leases, func(l *statev1.Lease) bool { return l.GetHost() != r.host }), nil
 	}
 	looked := map[string]bool{r.host: false}
 	for _, l := range leases {

@@ -21,6 +21,7 @@ func (r *Registry) Start(ctx context.Context) error {
 		clear(scopes)
 		now = tx.Now().UnixMilli()
 		r.startRevision.Store(tx.Revision())
+		r.startedMs.Store(now)
 		seen := make(map[string]bool)
 		for from := uint64(0); ; {
 			entries, err := tx.Scan(leaseIndex, from, store.MaxScore, store.MaxScan)
