@@ -219,6 +219,9 @@ type leafOptions struct {
 
 func (ca *CA) sign(id ID, key crypto.PublicKey, now time.Time, ttl, least time.Duration, o leafOptions) (*Leaf, error) {
 	end := now.Add(ttl).UTC().Truncate(time.Second) // as a certificate has it
+	if end.Sub(now) < least {
+		end = end.Add(time.Second) // the truncation alone must not make it too short
+	}
 	if last := ca.notAfter().Add(-Margin); end.After(last) {
 		end = last
 	}
