@@ -70,6 +70,8 @@ func (s *sharingServer) WatchCallers(req *donav1.WatchCallersRequest, stream don
 		if req.Tcp {
 			list.Tcp = port.TCP
 		}
+		silent, silentReplaced := s.c.Plane.SilentCertificates.Of(list.Consumers)
+		list.SilentCertificates = silent
 		if !proto.Equal(sent, list) {
 			if err := stream.Send(list); err != nil {
 				return err
@@ -85,6 +87,7 @@ func (s *sharingServer) WatchCallers(req *donav1.WatchCallersRequest, stream don
 		case <-s.c.Stopping:
 			return errStopping
 		case <-revoked.replaced:
+		case <-silentReplaced:
 		case <-server.reread:
 			if current, known := s.c.sharings.get(req.Service); known {
 				access = current

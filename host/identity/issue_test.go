@@ -125,7 +125,7 @@ func TestForeignWishes(t *testing.T) {
 	fatal(t, err)
 	leaf := issued(t, s)
 	if leaf.IsCA || len(leaf.URIs) != 1 || leaf.URIs[0].String() != "spiffe://example.org/svc/checkout" || !slices.Equal(leaf.DNSNames, []string{"checkout"}) ||
-		len(leaf.IPAddresses)+len(leaf.EmailAddresses) > 0 || leaf.Subject.String() != "O=Dodona" {
+		len(leaf.IPAddresses)+len(leaf.EmailAddresses) > 0 || leaf.Subject.String() != "OU=grace seconds 0,O=Dodona" {
 		t.Errorf("the SVID says CA %t, %v, %v, %v, %v, %s", leaf.IsCA, leaf.URIs, leaf.DNSNames, leaf.IPAddresses, leaf.EmailAddresses, leaf.Subject)
 	}
 	lines := entries(t, st, "svid.issue")

@@ -322,6 +322,9 @@ func (i *Issuer) sign(v *view, req issuance) (*SVID, *Leaf, error) {
 			options.units = []string{svid.BootstrapUnit(int(port))}
 		}
 	}
+	if req.id.Kind == Service && !i.isOperator(req.id) {
+		options.units = []string{svid.GraceUnit(i.o.RenewGrace)}
+	}
 	if req.account != nil {
 		options.commonName = svid.ServiceAccountName
 	}

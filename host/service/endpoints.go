@@ -116,6 +116,7 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 		ExposedAddress: beat.ExposedAddress,
 		LacksMtls:      lacksMTLS,
 		HasTests:       beat.HasTests,
+		Certificate:    reportedCertificate(lease, beat),
 
 		EnforcesPrimary: beat.Tcp && beat.Mtls && beat.AppliedPrimaries != nil,
 	}

@@ -46,6 +46,9 @@ func (p *Plane) BeatSteady(tx store.Tx, lease *statev1.Lease, payload proto.Mess
 	if err := p.Connections.Edit(tx, lease.Scope).Confirm(&old, beat.AppliedPrimaries); err != nil {
 		return false, err
 	}
+	if err := noteCertificate(tx, lease, beat, &old); err != nil {
+		return false, err
+	}
 	// Most heartbeats change nothing, so compare before copying the record.
 	reported := statev1.EndpointState{
 		Endpoint: old.Endpoint, RegisteredMs: old.RegisteredMs,
@@ -75,6 +78,7 @@ func (p *Plane) BeatSteady(tx store.Tx, lease *statev1.Lease, payload proto.Mess
 func (p *Plane) Routine(payload proto.Message) bool {
 	beat := payload.(*donav1.EndpointHeartbeat)
 	hasNews := beat.Errors != nil || len(beat.PlaintextCallers) > 0 || beat.AppliedPrimaries != nil
+	hasNews = hasNews || beat.Certificate != nil
 	return !beat.Draining && !beat.Failed && !hasNews
 }
 

@@ -33,8 +33,9 @@ const (
 	usedAlarm = 3 * useResolution
 )
 
-// LastResortMonitor raises alarms for services that use last-resort routing, and drops
-// silent endpoints that have expired or whose identity is revoked. Every host runs one.
+// LastResortMonitor raises alarms for services that use last-resort routing, drops silent
+// endpoints that have expired or whose identity is revoked, and publishes their certificates.
+// Every host runs one.
 type LastResortMonitor struct {
 	plane    *Plane
 	revoked  func(service, spiffeID string, registered time.Time) bool
@@ -216,14 +217,24 @@ func (m *LastResortMonitor) review(ctx context.Context) {
 		case m.last.Sub(time.UnixMilli(s.state.UsedMs)) < usedAlarm:
 			text := "service " + name + ": callers have used a last resort within the last " + usedAlarm.String()
 			alarms = append(alarms, alarm.Alarm{Service: name, Text: text})
-		case len(s.state.Silent) == 0:
+		case len(s.state.Silent)+len(s.state.Certificates) == 0:
 			delete(m.services, name)
 		}
 		if len(s.state.Silent) > 0 {
 			_ = m.prune(ctx, name, s) // the next pass retries
 		}
+		_ = m.pruneCertificates(ctx, name, s) // the same
 	}
+	m.plane.SilentCertificates.publish(m.services, m.last)
 	m.alarms.Store(&alarms)
+}
+
+func (m *LastResortMonitor) pruneCertificates(ctx context.Context, name string, s *monitored) error {
+	outdated := func(c *statev1.EndpointCertificate) bool { return isOutdated(c, m.last) }
+	if !slices.ContainsFunc(s.state.Certificates, outdated) {
+		return nil
+	}
+	return m.plane.store.Update(ctx, store.Soft, func(tx store.Tx) error { return dropCertificates(tx, name, outdated) })
 }
 
 // prune drops a service's revoked and expired silent endpoints. While any remain, it keeps

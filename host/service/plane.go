@@ -40,6 +40,8 @@ type Plane struct {
 	Flags       *flags.Manager // has the plane's store and audit log
 	Connections *connections.Manager
 
+	SilentCertificates *SilentCertificates
+
 	store store.Store
 	audit *audit.Log
 	host  string // actor of what the host does by itself
@@ -50,6 +52,7 @@ type Plane struct {
 // New returns the plane over a store. hostID names this host in audit entries.
 func New(st store.Store, log *audit.Log, hostID string) *Plane {
 	p := &Plane{store: st, audit: log, host: "host:" + hostID, endpoints: new(cache[endpointList])}
+	p.SilentCertificates = newSilentCertificates()
 	p.Flags = flags.New(st, log, flagServices{p})
 	p.Connections = connections.New(connectionServices{p}, log, p.host)
 	return p

@@ -75,6 +75,13 @@ func (r reportRecords) WriteCalls(tx store.Tx, service string, calls []*donav1.C
 	if err := noteLastResortCalls(tx, service, calls); err != nil {
 		return err
 	}
+	dropped, err := noteSilentTCPCalls(tx, service, calls)
+	if dropped && err == nil {
+		err = r.touch(tx, service, change{urgent: true})
+	}
+	if err != nil {
+		return err
+	}
 	sums := map[string]*Calls{}
 	for _, c := range calls {
 		sum := sums[c.EndpointId]

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/dodona-project/dodona/host/healthcheck/lastresort"
 	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
@@ -48,6 +50,9 @@ func retireEndpoint(tx store.Tx, lease *statev1.Lease, old *statev1.EndpointStat
 	if err != nil {
 		return err
 	}
+	keepCertificate(state, old.Certificate)
+	e = proto.CloneOf(e)
+	e.SilentCertificate = old.Certificate.GetFingerprint()
 	state.Silent = slices.DeleteFunc(state.Silent, func(s *statev1.SilentEndpoint) bool { return s.Endpoint.GetId() == e.Id })
 	if len(state.Silent) >= maxLastResort {
 		if err := dropOldestSilent(tx, service, state); err != nil {
@@ -99,10 +104,16 @@ func dropSilent(tx store.Tx, service string, match func(*statev1.SilentEndpoint)
 			return false, err
 		}
 	}
-	if state.Silent = kept; len(kept) == 0 {
-		return true, tx.Delete(lastresort.Key(service))
+	state.Silent = kept
+	return true, saveSilent(tx, service, state)
+}
+
+// saveSilent deletes a record that has nothing of a silent endpoint left.
+func saveSilent(tx store.Tx, service string, state *statev1.LastResortState) error {
+	if len(state.Silent)+len(state.Certificates) == 0 {
+		return tx.Delete(lastresort.Key(service))
 	}
-	return true, store.Save(tx, lastresort.Key(service), state)
+	return store.Save(tx, lastresort.Key(service), state)
 }
 
 // dropClosed forgets silent endpoints that refused a caller's connection, before another
@@ -136,6 +147,9 @@ func (p *Plane) claimAddress(tx store.Tx, service string, old, e *donav1.Endpoin
 		}
 	}
 	if _, err := dropSilent(tx, service, func(s *statev1.SilentEndpoint) bool { return sameAddress(s) || s.Endpoint.GetId() == e.Id }); err != nil {
+		return err
+	}
+	if err := dropCertificates(tx, service, func(c *statev1.EndpointCertificate) bool { return c.EndpointId == e.Id }); err != nil {
 		return err
 	}
 	if old != nil {

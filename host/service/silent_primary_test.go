@@ -113,3 +113,27 @@ func TestAnIdleSilentPrimaryStaysUntilItIsRevoked(t *testing.T) {
 		w.expectPrimaries("=")
 	})
 }
+
+func TestOnlyAPlaintextPrimaryIsGivenUpWhenCallersKeepFailing(t *testing.T) {
+	for traits, want := range map[string]string{"tcp": "", "tcp mtls": "m"} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t)
+			reports := service.NewReports(w.plane, discardCalls{}, time.Now, nil)
+			callAfter := func(wait time.Duration, success bool) {
+				time.Sleep(wait)
+				call := &donav1.CallOutcome{Service: "web", Variant: "v1", EndpointId: "m", Success: success, UnixMs: time.Now().UnixMilli()}
+				_, _, err := reports.Take(t.Context(), service.Reporter{}, &donav1.StatsBatch{Calls: []*donav1.CallOutcome{call}})
+				must(t, err)
+			}
+			w.register(instance("m", "v1", traits))
+			w.end("m")
+			callAfter(time.Second, false) // the database restarts
+			callAfter(50*time.Second, false)
+			callAfter(5*time.Second, true)
+			callAfter(5*time.Minute, false)
+			w.expectPrimaries("=m")
+			callAfter(61*time.Second, false)
+			w.expectPrimaries("=" + want)
+		})
+	}
+}

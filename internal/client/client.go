@@ -31,6 +31,7 @@ type Client struct {
 	hosts     []*host
 	health    *hosts.Set // of hosts, by their place
 	cache     diskCache
+	contact   *mtls.Contact
 	listener  *protocol.ListenerID
 	listening sync.Once // done once listener has an address, or dona proxy will give it one
 	reporter  *report.Reporter
@@ -104,6 +105,11 @@ func Dial(ctx context.Context, target string, o *Options) (*Client, error) {
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	if c.cache = newDiskCache(o, addresses); c.cache.isDefault() {
 		c.work.Go(func() { c.cache.followRotation(c.ctx) })
+	}
+	keeper := newContactKeeper(o, c.cache, len(addresses))
+	c.contact = keeper.contact
+	if o.Identity != nil {
+		c.work.Go(func() { keeper.run(c.ctx) })
 	}
 	machine := machineName()
 	c.reporter = report.New(report.Config{

@@ -41,6 +41,7 @@ type attempt struct {
 	cancel   context.CancelCauseFunc
 	late     *time.Timer // cancels the attempt unless a message arrives
 	response func()      // applies the message of a probe
+	current  bool        // the host has brought the watch up to date
 }
 
 func (a *attempt) isProbe() bool { return a.reconnect == nil }
@@ -53,6 +54,7 @@ func follow(ctx context.Context, start *startup, h *host) {
 		start.try(h)
 		a := &attempt{start: start, host: h, reconnect: reconnect}
 		err := a.run(ctx)
+		a.noteEnd(err)
 		if ctx.Err() != nil {
 			return
 		}
@@ -98,9 +100,14 @@ func (a *attempt) run(ctx context.Context) error {
 
 // worked records that the host has sent a usable message.
 func (a *attempt) worked() {
-	if !a.isProbe() {
-		a.reconnect.applied()
-		a.start.client.note(a.host, nil)
+	if a.isProbe() {
+		return
+	}
+	a.reconnect.applied()
+	a.start.client.note(a.host, nil)
+	if !a.current {
+		a.current = true
+		a.start.client.contact.Opened()
 	}
 }
 

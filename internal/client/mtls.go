@@ -54,7 +54,7 @@ func (s *Service) MTLSConfig() *tls.Config {
 	if s.client.opts.Identity == nil {
 		return nil
 	}
-	return mtls.ClientConfig(s.client.opts.Identity, s.name)
+	return s.grace().ClientConfig(s.client.opts.Identity, s.name)
 }
 
 // TLSFor returns a new TLS configuration for a connection to one of the service's endpoints, or nil

@@ -57,6 +57,7 @@ type Registration struct {
 	beats       uint64 // acknowledged at the end
 	problem     error
 	sentErrors  *donav1.ErrorCounts
+	sentSerial  []byte // of the certificate
 }
 
 // Register implements dona.Client.Register, which documents it.
@@ -81,6 +82,7 @@ func (c *Client) Register(ctx context.Context, e OwnEndpoint) (*Registration, er
 	r.setHealth(e.Failed, e.Failure)
 	c.registrations[r] = struct{}{}
 	c.work.Go(func() { r.run(loop) })
+	c.work.Go(func() { r.reportRenewals(loop) })
 	return r, nil
 }
 
@@ -441,6 +443,7 @@ func (r *Registration) beat(sequence *uint64) *donav1.EndpointHeartbeat {
 		ReleaseId: e.Release, AutoRollout: e.AutoRollout, Reconnected: r.leaseID != "", Rehearse: e.Rehearse, RehearseUrl: e.RehearseURL,
 		Explore: e.Explore, ExplorePages: e.ExplorePages, BakeSeconds: e.BakeSeconds, Inspect: e.Inspect, Errors: r.errorsToSend(*sequence),
 		Mtls: e.MTLS, Tcp: e.TCP, Replica: e.Replica, FormerId: e.FormerID, ExposedAddress: e.ExposedAddress, PlaintextCallers: plaintextCallers, HasTests: e.HasTests,
+		Certificate:      r.certificateToSend(*sequence),
 		AppliedPrimaries: applied}
 }
 

@@ -36,6 +36,7 @@ func (c *Client) openGate(tcp bool) (*mtls.Gate, error) {
 	if tcp {
 		c.fence = fence.New(gate.Service, c.opts.Log, c.beatAll)
 	}
+	gate.Contact = c.contact
 	c.gate = gate
 	watcher := &callersWatcher{client: c, gate: gate, fence: c.fence}
 	c.work.Go(func() { watcher.run(c.ctx) })

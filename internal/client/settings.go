@@ -20,6 +20,8 @@ type Settings struct {
 	Watch           *donav1.RouteWatch        // nil = nothing is sampled or inspected
 	Weights         []*donav1.VariantWeight
 	Connection      *donav1.ConnectionRules // may be nil
+
+	silentCertificates func() [][]byte // computed on first use
 }
 
 // TrafficSplit describes which variants can respond to a request.
@@ -60,6 +62,8 @@ func newSettings(config *donav1.ConfigSnapshot, p *decide.Program) *Settings {
 		Connection:      config.Connection,
 		HashesAttribute: config.GetPlan().GetHash().GetSource() == donav1.HashPolicy_SOURCE_ATTRIBUTE,
 		Split:           sync.OnceValue(func() *TrafficSplit { return splitOf(config, p) }),
+
+		silentCertificates: sync.OnceValue(func() [][]byte { return silentCertificates(config) }),
 	}
 }
 

@@ -93,6 +93,7 @@ func (c *Caller) callEndpoint(ctx context.Context, local plain, pick *client.Pic
 		err = ctx.Err()
 	}
 	if err != nil {
+		err = c.service.BlameOwnSVID(err)
 		c.reportFailure(ctx, pick, call, err)
 		return false, fmt.Errorf("endpoint %s: %w", e.Address, cmp.Or(context.Cause(ctx), mtls.Explain(err, c.service.Name())))
 	}

@@ -80,7 +80,8 @@ func revokesCallers(old, next *donav1.CallerList) bool {
 	}
 	rest := proto.CloneOf(old)
 	rest.Consumers, rest.Stale = next.GetConsumers(), next.GetStale()
-	if rest.Tcp != nil { // it only delays a new primary
+	rest.SilentCertificates = next.GetSilentCertificates() // a cached list admits none of them
+	if rest.Tcp != nil {                                   // it only delays a new primary
 		rest.Tcp.Waiting = next.GetTcp().GetWaiting()
 	}
 	return !proto.Equal(rest, next)

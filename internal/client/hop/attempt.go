@@ -100,7 +100,7 @@ func (a *attempt) send(base http.RoundTripper, body io.ReadCloser) (resp *http.R
 	unsent := a.connecting.Load() || errors.As(err, &op) && op.Op == "dial"
 	if a.overMTLS {
 		unsent = unsent || mtls.RejectedCertificate(err)
-		err = mtls.Explain(err, a.hop.Service.Name())
+		err = mtls.Explain(a.hop.Service.BlameOwnSVID(err), a.hop.Service.Name())
 	}
 	// With TLS, other errors may come from the handshake.
 	a.reached = !unsent && (out.URL.Scheme != "https" || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || strings.Contains(err.Error(), "malformed"))

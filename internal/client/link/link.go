@@ -28,6 +28,9 @@ const (
 	keepaliveWait  = 10 * time.Second
 	connectTimeout = 5 * time.Second
 
+	// SilenceLimit is how long a connection can be dead before its streams end.
+	SilenceLimit = keepaliveEvery + keepaliveWait
+
 	// ownRedial is how often gRPC dials by itself what could not be reached.
 	ownRedial = 30 * time.Second
 

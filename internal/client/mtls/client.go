@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
-	"github.com/spiffe/go-spiffe/v2/spiffetls/tlsconfig"
 
 	"github.com/dodona-project/dodona/internal/client/inflight"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
@@ -24,29 +23,53 @@ const (
 )
 
 // ClientConfig presents the source's current SVID, and accepts only the ID of the service in the
-// same trust domain.
+// same trust domain. It accepts no expired certificate.
 func ClientConfig(source identity.Source, service string) *tls.Config {
-	config := tlsconfig.MTLSClientConfig(source, source, func(peer spiffeid.ID, _ [][]*x509.Certificate) error {
-		own, err := ownID(source)
-		if err != nil {
-			return fmt.Errorf("%w: %w", inflight.ErrNoIdentity, err)
-		}
-		want := own.TrustDomain().IDString() + workloadPrefix + service
-		if peer.String() != want {
-			return fmt.Errorf("the endpoint's identity is %s, expected %s", peer, want)
-		}
-		return nil
-	})
-	config.ServerName = service
-	present := config.GetClientCertificate
-	// An endpoint that requests no certificate keeps working after the SVID has expired.
-	config.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		if err := checkSVID(source); err != nil {
-			return nil, fmt.Errorf("%w: %w", inflight.ErrNoIdentity, err)
-		}
-		return present(request)
+	return Grace{}.ClientConfig(source, service)
+}
+
+// ClientConfig is the function of that name for a caller that outlasts an outage.
+func (g Grace) ClientConfig(source identity.Source, service string) *tls.Config {
+	return &tls.Config{
+		ServerName:         service,
+		MinVersion:         tls.VersionTLS12,
+		InsecureSkipVerify: true, // VerifyPeerCertificate checks the chain and the SPIFFE ID instead
+		VerifyPeerCertificate: func(raw [][]byte, _ [][]*x509.Certificate) error {
+			return g.verifyEndpoint(raw, source, service)
+		},
+		// An endpoint that requests no certificate keeps working after the SVID has expired.
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			certificate, err := ownCertificate(source)
+			if err != nil {
+				return nil, fmt.Errorf("%w: %w", inflight.ErrNoIdentity, err)
+			}
+			return certificate, nil
+		},
 	}
-	return config
+}
+
+func (g Grace) verifyEndpoint(raw [][]byte, source identity.Source, service string) error {
+	var chain []*x509.Certificate // crypto/tls rejects an empty one
+	for _, der := range raw {
+		certificate, err := x509.ParseCertificate(der)
+		if err != nil {
+			return err
+		}
+		chain = append(chain, certificate)
+	}
+	peer, err := g.verify(chain, source)
+	if err != nil {
+		return err
+	}
+	own, err := ownID(source)
+	if err != nil {
+		return fmt.Errorf("%w: %w", inflight.ErrNoIdentity, err)
+	}
+	want := own.TrustDomain().IDString() + workloadPrefix + service
+	if peer.String() != want {
+		return fmt.Errorf("the endpoint's identity is %s, expected %s", peer, want)
+	}
+	return nil
 }
 
 // IsWorkload reports whether the source has the identity of a service.
@@ -62,22 +85,22 @@ func RejectedCertificate(err error) bool {
 	return found && strings.Contains(peerError, "certificate")
 }
 
-// checkSVID rejects an expired SVID, because the peer's alert would not explain the failure.
-func checkSVID(source identity.Source) error {
-	svid, err := source.GetX509SVID()
-	if err != nil {
+// BlameOwnSVID adds [inflight.ErrNoIdentity] to an error if an endpoint has rejected this client's
+// certificate after its expiry. Only the endpoint can decide that, and its alert gives no reason.
+func BlameOwnSVID(err error, source identity.Source) error {
+	if err == nil || source == nil || !RejectedCertificate(err) {
 		return err
 	}
-	if expiry := svid.Certificates[0].NotAfter; !time.Now().Before(expiry) {
-		return fmt.Errorf("the SVID of %s expired at %s", svid.ID, expiry.UTC().Format(time.RFC3339))
+	if expired := checkSVID(source); expired != nil {
+		return fmt.Errorf("%w: %w: %w", inflight.ErrNoIdentity, expired, err)
 	}
-	return nil
+	return err
 }
 
 // Explain adds the likely cause to the error of a connection. It uses the text, because gRPC drops the type.
 func Explain(err error, service string) error {
 	switch {
-	case err == nil:
+	case err == nil, inflight.Exhausted(err):
 	case strings.Contains(err.Error(), "does not look like a TLS handshake"):
 		return fmt.Errorf("this call requires mTLS, but an endpoint of %s serves only plaintext: %w", service, err)
 	case strings.Contains(err.Error(), "remote error: tls: bad certificate"):

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
-	"github.com/spiffe/go-spiffe/v2/spiffetls/tlsconfig"
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
 	"github.com/dodona-project/dodona/internal/svid"
@@ -41,10 +40,12 @@ var ErrNoList = errors.New("has not received its list of callers from a host, so
 // All servers of a client share one. It is safe for concurrent use.
 type Gate struct {
 	Service string
+	Contact *Contact // set before the first handshake; nil = no expired certificate is accepted
 
 	source   identity.Source
 	domain   spiffeid.TrustDomain
 	warnings warnings
+	silent   silentCallers
 
 	list    atomic.Pointer[callerList] // nil before the first
 	problem atomic.Pointer[error]      // why no host has provided one
@@ -139,6 +140,7 @@ func (g *Gate) Use(message *donav1.CallerList) {
 		list.reinstated[string(entry.GetSpiffeIdSha256())] = entry.GetReinstatedUnix()
 	}
 	g.list.Store(list)
+	g.silent.use(message.GetSilentCertificates())
 
 	g.mu.Lock()
 	conns := maps.Clone(g.conns)
@@ -239,7 +241,7 @@ func (g *Gate) Secure(config *tls.Config) *tls.Config {
 	if config == nil {
 		config = &tls.Config{}
 	}
-	config.GetCertificate = tlsconfig.GetCertificate(g.source)
+	config.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return ownCertificate(g.source) }
 	config.MinVersion = max(config.MinVersion, tls.VersionTLS12)
 	config.ClientAuth = max(config.ClientAuth, tls.RequestClientCert)
 	config.SessionTicketsDisabled = true // a resumed session would outlive the server's certificate
@@ -259,16 +261,15 @@ func (g *Gate) verify(state tls.ConnectionState) error {
 	if len(state.PeerCertificates) == 0 {
 		return nil
 	}
-	id, _, err := x509svid.Verify(state.PeerCertificates, g.source)
+	g.awaitStartup()
+	id, err := g.grace().verify(state.PeerCertificates, g.source)
 	if err != nil {
 		return err
 	}
 	if !id.MemberOf(g.domain) {
 		return fmt.Errorf("%s is not in trust domain %s", id, g.domain)
 	}
-	g.awaitStartup()
-	peer := PeerOf(&state)
-	if list := g.list.Load(); list != nil && list.revokes(peer) {
+	if peer := PeerOf(&state); g.Revokes(peer) {
 		return revokedError(peer)
 	}
 	return nil

@@ -153,7 +153,7 @@ func (p *picker) skipFailed(ctx context.Context, req dona.Request, pick *client.
 		if !at.failed.Load() {
 			return nil
 		}
-		cause := *at.lastError.Load()
+		cause := p.service.BlameOwnSVID(*at.lastError.Load())
 		req.Tried = append(slices.Clip(req.Tried), pick.Endpoint.ID)
 		if turn >= turns || len(p.away) > 0 {
 			req.Tried = append(req.Tried, p.allDown(pick.Endpoint.Variant)...)
