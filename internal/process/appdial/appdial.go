@@ -18,6 +18,9 @@ import (
 const (
 	connectTimeout = 5 * time.Second
 
+	// keepAlive is short, because only a probe shows that an application has closed both directions.
+	keepAlive = 5 * time.Second
+
 	// refreshInterval limits how long a preferred address that has returned stays unused. An address
 	// that has gone is noticed by the next connection.
 	refreshInterval = 10 * time.Second
@@ -115,7 +118,7 @@ func (t *target) dial(ctx context.Context) (_ net.Conn, source netip.Addr, _ err
 // dialFrom uses the first address that works. A listed one may not, such as during IPv6's duplicate
 // address detection.
 func (t *target) dialFrom(ctx context.Context, sources []netip.Addr) (_ net.Conn, source netip.Addr, err error) {
-	dialer := net.Dialer{Control: sharePorts}
+	dialer := net.Dialer{Control: sharePorts, KeepAlive: keepAlive}
 	for _, source = range sources {
 		var conn *net.TCPConn
 		conn, err = dialer.DialTCP(ctx, "tcp", netip.AddrPortFrom(source, 0), t.address)

@@ -147,3 +147,27 @@ func TestNoProtocolReachesTheApplicationAsALocalClient(t *testing.T) {
 	s.Must(err)
 	s.expect(line, "HTTP/1.1 local=false\n")
 }
+
+func TestTheSourceAddressFollowsTheMachine(t *testing.T) {
+	inPrivateNetwork(t, func(s *system) {
+		local := s.throughMTLS(s.serveTCP(func(conn net.Conn) {
+			_, _ = fmt.Fprintln(conn, conn.RemoteAddr().(*net.TCPAddr).IP)
+		}))
+		expectAfter := func(change, want string) {
+			s.Helper()
+			s.Sh("%s", change)
+			got, _, _ := s.greeting(local)
+			s.expect(got, want)
+		}
+		s.session(local, "127.0.0.6")
+		expectAfter("ip address add 10.0.0.5/32 dev lo", "10.0.0.5")
+		expectAfter("ip address add 10.0.0.6/32 dev lo; ip address del 10.0.0.5/32 dev lo", "10.0.0.6")
+		s.Sh("echo 1 >/proc/sys/net/ipv4/ip_nonlocal_bind") // as beside keepalived
+		expectAfter("ip address add 10.0.0.7/32 dev lo; ip address del 10.0.0.6/32 dev lo", "10.0.0.7")
+		expectAfter("ip address del 10.0.0.7/32 dev lo", "127.0.0.6")
+
+		ipv6 := s.launch("register", "pay", "--variant v1 --mtls --address %s --app-address [::1]:8080", s.Address())
+		ipv6.ExpectExit(systest.ExitFailed)
+		ipv6.WaitForOutput("make the application listen on 127.0.0.1")
+	})
+}
