@@ -29,11 +29,11 @@ var errDeadPeer = errors.New("the other machine has not responded within --dead-
 // TCP_USER_TIMEOUT, or a ping behind unread data, would also end the connection of a live peer
 // that does not read.
 type peerWatch struct {
-	conn     net.Conn
-	interval time.Duration
+	conn net.Conn
 
 	mu      sync.Mutex
 	silence silence
+	polled  time.Time
 	timer   *time.Timer // nil once stopped
 	dead    bool
 	notify  func() // may be nil
@@ -41,13 +41,13 @@ type peerWatch struct {
 
 func watchPeer(conn net.Conn, timeout time.Duration) *peerWatch {
 	timeout = cmp.Or(timeout, DefaultDeadPeerTimeout)
-	w := &peerWatch{conn: conn, interval: timeout / pollsPerTimeout}
+	w := &peerWatch{conn: conn, silence: silence{interval: timeout / pollsPerTimeout}, polled: time.Now()}
 	if !probePeer(conn, timeout) {
 		return w
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.timer = time.AfterFunc(w.interval, w.poll)
+	w.timer = time.AfterFunc(w.silence.interval, w.poll)
 	return w
 }
 
@@ -84,13 +84,15 @@ func (w *peerWatch) poll() {
 func (w *peerWatch) inspect() (dead bool, notify func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	previous := w.polled
+	w.polled = time.Now()
 	status := statusOf(w.conn)
 	if w.timer == nil || status.closed { // after a reset, the data that arrived before it is still delivered
 		return false, nil
 	}
-	w.dead = w.silence.observe(status, w.interval)
+	w.dead = w.silence.observe(status, time.Since(previous))
 	if !w.dead {
-		w.timer.Reset(w.interval)
+		w.timer.Reset(w.silence.interval)
 	}
 	return w.dead, w.notify
 }

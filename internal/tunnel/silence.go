@@ -21,30 +21,35 @@ type socketStatus struct {
 // and before Linux 6.15 the pause between its window probes doubles up to two minutes. So the peer
 // must also have ignored two probes or retransmissions, or have stopped its own regular probes.
 type silence struct {
-	heard      socketStatus // at the last poll that found a new segment
-	polls      int          // since then
-	unanswered bool         // at the previous poll, so that a response has had time to arrive
+	interval time.Duration // between polls
+
+	heard      socketStatus  // at the last poll that found a new segment
+	polls      int           // since then
+	elapsed    time.Duration // since then; on a busy machine, polls are late
+	unanswered bool          // at the previous poll, so that a response has had time to arrive
 
 	// Since data was last transferred:
-	peerProbes bool // the peer has sent a probe of its own
-	longest    int  // the longest silence that has ended, in polls
+	peerProbes bool          // the peer has sent a probe of its own
+	longest    time.Duration // of the silences that have ended
 }
 
 // missedProbes exceeds two, because the pause between the peer's probes may double too.
 const missedProbes = 3
 
-func (s *silence) observe(now socketStatus, interval time.Duration) (dead bool) {
+// observe takes the status at a poll, and the time since the previous one.
+func (s *silence) observe(now socketStatus, sincePoll time.Duration) (dead bool) {
 	s.polls++
+	s.elapsed += sincePoll
 	if now.transferred != s.heard.transferred {
-		*s = silence{heard: now}
+		*s = silence{interval: s.interval, heard: now}
 		return false
 	}
 	if now.received != s.heard.received {
-		isProbe := now.sinceReply > interval*3/2 // a poll may be late
-		*s = silence{heard: now, peerProbes: s.peerProbes || isProbe, longest: max(s.longest, s.polls)}
+		isProbe := now.sinceReply > sincePoll+s.interval/2
+		*s = silence{interval: s.interval, heard: now, peerProbes: s.peerProbes || isProbe, longest: max(s.longest, s.elapsed)}
 		return false
 	}
-	stoppedProbing := s.peerProbes && s.polls >= missedProbes*s.longest
+	stoppedProbing := s.peerProbes && time.Duration(s.polls)*s.interval >= missedProbes*s.longest
 	dead = s.polls >= pollsPerTimeout && (s.unanswered || stoppedProbing)
 	s.unanswered = max(now.probes, now.backoff-s.heard.backoff) >= 2
 	return dead

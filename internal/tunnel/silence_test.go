@@ -30,7 +30,7 @@ func TestSilenceDuringAStall(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			const interval = DefaultDeadPeerTimeout / pollsPerTimeout
-			var s silence
+			s := silence{interval: interval}
 			var status socketStatus
 			for now := time.Duration(0); now < 500*time.Second; now += time.Second / 2 {
 				status.sinceReply += time.Second / 2
