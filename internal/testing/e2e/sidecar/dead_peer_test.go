@@ -150,6 +150,7 @@ func TestConnectionsThatRedisHasClosedReleaseTheirDescriptors(t *testing.T) {
 		s.Must(err)
 		s.expect(string(reply), "+OK\r\n")
 	}
+	closed := time.Now()
 	const unrelated = 5 // such as a health check
 	systest.Eventually(t, func() error {
 		for p, count := range before {
@@ -159,6 +160,7 @@ func TestConnectionsThatRedisHasClosedReleaseTheirDescriptors(t *testing.T) {
 		}
 		return nil
 	})
+	t.Logf("released after %.0f s", time.Since(closed).Seconds())
 }
 
 func TestTheDeadPeerTimeoutHasLimits(t *testing.T) {
