@@ -77,12 +77,14 @@ func TestEveryFrameHasTheConnectionRules(t *testing.T) {
 	e := newEdge(t, withHeartbeat(time.Hour))
 	_, err := donav1.NewRegionsClient(e.conn).SetRegion(ctx(t), &donav1.SetRegionRequest{Name: "eu", Boundary: new("europe")})
 	fatal(t, err)
+	e.shareWith("web", "*")
 	e.register(webEndpoint("a", "v1", &heartbeat{Mtls: true, Tcp: true, Region: "eu"}))
 	want := &donav1.ConnectionRules{MtlsRequired: true, Tcp: true, Primary: "a"}
 	receive := func(watch donav1.ControlPlane_WatchConfigClient, form donav1.ConfigSnapshot_Form) *donav1.ConfigSnapshot {
 		t.Helper()
 		frame, err := watch.Recv()
 		fatal(t, err)
+		want.PrimaryEpoch = frame.Connection.GetPrimaryEpoch()
 		if frame.Form != form || !proto.Equal(frame.Connection, want) {
 			t.Fatalf("got %v, want %v with %v", frame, form, want)
 		}

@@ -264,8 +264,8 @@ func TestSharing(t *testing.T) {
 			t.Errorf("%s: the watch ended without a reason", what)
 		}
 		refused(t, what, err, codes.PermissionDenied, "")
-		if s := status.Convert(err); strings.Contains(s.Message(), "web") {
-			t.Errorf("%s: %q tells that the service is there", what, s.Message())
+		if s := status.Convert(err); strings.Contains(s.Message(), "shop") || !strings.Contains(s.Message(), "dona share") {
+			t.Errorf("%s: %q names a consumer, or no command", what, s.Message())
 		}
 	}
 

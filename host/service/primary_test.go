@@ -72,7 +72,7 @@ func TestPrimaryNeverFailsOver(t *testing.T) {
 		if c := w.build(nil).Config; reachable(c) != "" || c.Connection.Primary != "m" {
 			t.Errorf("when the primary %s, callers get %v", name, c)
 		}
-		w.expectWarning("callers get no connection while their primary m is unavailable")
+		w.expectPrimaryState(donav1.Primary_STATE_DOWN, "the primary m is down")
 		w.end("m")
 		w.register(instance("m", "v1", "tcp"))
 		w.expectPrimaries("=m")

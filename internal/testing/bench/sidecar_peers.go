@@ -95,10 +95,28 @@ func (s *sidecarStage) startInstance(program, command, service string, args ...s
 	return pid, err
 }
 
+// share admits a caller to a service, once the host is up.
+func (s *sidecarStage) share(service, caller string) error {
+	id, err := s.saveIdentity("admin", "admin/bench")
+	if err != nil {
+		return err
+	}
+	return s.until("the host to share "+service, func() error {
+		out, err := exec.Command(s.dir+"/dona", "share", "add", service, "--consumer", caller, "--host", s.host, "--identity", id).CombinedOutput()
+		if err != nil {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+		return nil
+	})
+}
+
 // startDona gives the names of its services a prefix. The origins are shared, so their side is dona register.
 func (s *sidecarStage) startDona(name, program, prefix string) (*sidecarPair, error) {
 	p, err := newSidecarPair(name, sidecarProtocols...)
 	if err != nil {
+		return nil, err
+	}
+	if err := s.share(prefix+overTCP, prefix+"caller"); err != nil {
 		return nil, err
 	}
 	var calls []string

@@ -70,6 +70,7 @@ func TestServersCloseTheConnectionsOfAnExcludedCaller(t *testing.T) {
 			_, app := s.serveHTTP(mux.ServeHTTP)
 			s.secure("pay", "", app)
 			s.secure("db", "--tcp", s.serveTCP(greetAndEcho("db")))
+			s.dona("share set db --consumer web,billing")
 			link, pay := s.Relay(s.cluster.Hosts[0].GRPC), s.Address()
 			_, db := s.caller("web", "tcp:db", fmt.Sprintf("--call pay=%s --host %s", pay, link.Address))
 			_, billingDB := s.caller("billing", "tcp:db", "")

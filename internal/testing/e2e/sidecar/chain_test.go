@@ -36,6 +36,7 @@ func newChain(t *testing.T) *chain {
 	c.postgres = systest.StartPostgres(t, c.Address())
 	c.postgres.SQL("CREATE TABLE orders (caller text)")
 	c.secure("db", "--tcp", c.postgres.Address)
+	c.dona("share set db --consumer ledger")
 	c.pay = c.start("run", "pay", "--variant v1 --mtls --call ledger -- node %s v1", c.program("pay.js"))
 	c.start("run", "front", "--variant v1 --mtls --call pay -- %s %s", c.python, c.program("front.py"))
 	edge := c.Address()

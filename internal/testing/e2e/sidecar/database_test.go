@@ -14,6 +14,7 @@ func TestOnlyAnOperatorSwitchesADatabase(t *testing.T) {
 	s := newSystem(t)
 	first, _ := s.secure("db", "--tcp --id first --drain-timeout 1s", s.serveTCP(greetAndEcho("first")))
 	s.secure("db", "--tcp --id second", s.serveTCP(greetAndEcho("second")))
+	s.dona("share set db --consumer pay")
 	_, local := s.caller("pay", "tcp:db", "")
 	expectOnly := func(want string) {
 		t.Helper()
@@ -53,6 +54,7 @@ func TestADatabaseThatWaitsForItsSessionsStopsCleanly(t *testing.T) {
 server.listen(process.env.PORT, "127.0.0.1");
 process.on("SIGTERM", () => server.close());`)
 	db := s.start("run", "db", "--variant v1 --tcp --mtls -- node db.js")
+	s.dona("share set db --consumer pay")
 	_, local := s.caller("pay", "tcp:db", "")
 	pooled := s.session(local, "db")
 	db.Signal(syscall.SIGTERM)

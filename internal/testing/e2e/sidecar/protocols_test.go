@@ -169,6 +169,7 @@ func TestTCPPassesBothSides(t *testing.T) {
 		_, _ = io.WriteString(conn, result) // only after the caller has closed its direction
 	})
 	server, _ := s.secure("db", "--tcp", app)
+	s.dona("share set db --consumer pay")
 	caller, local := s.caller("pay", "tcp:db", "")
 
 	conn := s.session(local, "db")
@@ -198,6 +199,7 @@ func TestCallsWithoutMTLSAndThroughAUnixSocket(t *testing.T) {
 	_, app := s.serveHTTP(describeRequest)
 	s.start("register", "pay", "--variant v1 --address %s", app)
 	s.start("register", "db", "--variant v1 --tcp --address %s", s.serveTCP(greetAndEcho("db")))
+	s.dona("share set db --consumer web")
 	_, local := s.caller("web", "tcp:db", "--call pay=./pay.sock")
 	s.session(local, "db")
 	s.UntilPrinted("HTTP/1.1 /x caller=[] [] unit=[] for=[]", "curl -s --unix-socket pay.sock http://pay/x")
@@ -208,6 +210,7 @@ func TestTheWrongKindOfCallNamesTheFix(t *testing.T) {
 	_, app := s.serveHTTP(describeRequest)
 	s.secure("pay", "", app)
 	s.secure("db", "--tcp", s.serveTCP(greetAndEcho("db")))
+	s.dona("share set db --consumer web")
 	db := s.Address()
 	caller, pay := s.caller("web", "tcp:pay", "--call db="+db)
 	if _, _, err := s.greeting(pay); err == nil {
