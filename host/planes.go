@@ -24,6 +24,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/summary"
 	"github.com/dodona-project/dodona/host/residency/callerledger"
 	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/service/failover"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/snapshot/watchers"
@@ -78,9 +79,12 @@ func (h *Host) wire() error {
 	if supplier.Supplier, err = h.newSupplier(p.pool); err != nil {
 		return err
 	}
+	direct, dryRun := h.directChecks(probes)
+	plane.Failover.Checker = direct
+	follower := failover.NewFollower(plane.Failover, h.log.Named("failover"))
 	checks.Broker = healthcheck.New(healthcheck.Options{
 		Store: st.Store, Planes: map[string]healthcheck.Plane{service.CheckPlane: plane, pool.CheckPlane: p.pool},
-		Rules: healthcheck.DefaultRules(c.CheckInterval, c.CheckTimeout), Window: c.ControlPlane.MaxCheckClaim,
+		Rules: healthcheck.DefaultRules(c.CheckInterval, c.CheckTimeout), Window: c.ControlPlane.MaxCheckClaim, Forwarder: direct.Forwarder,
 		Logger: h.log.Named("checks"), Registerer: h.metrics,
 	})
 	checker := healthcheck.NewChecker(checks.Broker, probes, healthcheck.InsidePrefix+st.HostID)
@@ -136,7 +140,7 @@ func (h *Host) wire() error {
 		Alarms:   h.alarms.BySource,
 		Evaluations: &evaluation.Service{
 			Store: actions, Audit: st.Audit, Rollouts: rollouts, Plugins: h.plugins.Host, Analyses: analysisCaller,
-			Endpoints: plane.Targets, ProbeTimeout: c.CheckTimeout,
+			Probes: service.Probes{Plane: plane}, Checker: dryRun,
 		},
 	}
 	tracker := callerhealth.NewTracker(st.Store, st.HostID, callerhealth.Services{
@@ -165,6 +169,7 @@ func (h *Host) wire() error {
 	notifier.Releases = rollouts
 	h.alarms.Poll("snapshot", p.feeds.TypedAlarms)
 	h.alarms.Poll("check", checks.TypedAlarms)
+	h.alarms.Poll("failover", follower.Alarms)
 	h.alarms.PollTexts("supply", supplier.Problems)
 	h.alarms.PollTexts("pool", p.pool.Alarms)
 	if issuer := h.identity.Issuer(); issuer != nil {
@@ -184,6 +189,7 @@ func (h *Host) wire() error {
 		h.followPluginPins(&probes.Recent, control.Evaluations),
 		loop.New("checks", checks.Run),
 		loop.New("checker", checker.Run),
+		loop.Critical("failover", follower.Run),
 		loop.New("pool", p.pool.Run),
 		loop.New("members", fleet.Run),
 		loop.New("supply", supplier.Run),

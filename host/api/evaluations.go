@@ -9,9 +9,11 @@ import (
 
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/dodona-project/dodona/host/api/authz"
 	"github.com/dodona-project/dodona/host/apply"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/plugins/evaluation"
+	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -54,6 +56,7 @@ func (s *evaluationsServer) EvaluateChecks(ctx context.Context, req *donav1.Eval
 	if err != nil {
 		return nil, err
 	}
+	ctx = service.WithAdmin(ctx, authz.FromContext(ctx).HasRole(authz.Admin))
 	return untilStop(ctx, s.c.Stopping, func(ctx context.Context) (*donav1.EvaluateChecksReply, error) {
 		reply, err := s.c.Evaluations.Evaluate(ctx, actor(ctx), specs, req, probes...)
 		if err == nil {

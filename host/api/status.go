@@ -112,6 +112,9 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 				return err
 			}
 		}
+		if err := s.Plane.Failover.AddStatus(tx, name, reply); err != nil {
+			return err
+		}
 		reply.Health, err = callerhealth.Explain(tx, s.Plane, reply)
 		return err
 	})

@@ -48,7 +48,7 @@ var kinds = func() map[string][]string {
 		"tests.start":           "id variant attempt endpoint_id stable_endpoint_id",
 		"preview.create":        "id variant",
 		"quarantine.lift":       "variant reason",
-		"policy.set":            "changed allowed_regions rule_id strategy probe hold_new_variants audit_per_batch last_resort reporters upstream_timeout_ms cross_boundary",
+		"policy.set":            "changed allowed_regions rule_id strategy probe hold_new_variants audit_per_batch last_resort reporters upstream_timeout_ms cross_boundary primary_by_probe",
 		"plaintext.set":         "allowed reason",
 		"primary.set":           "endpoint_id previous callers reason",
 		"region.set":            regionKeys,

@@ -116,7 +116,7 @@ func (w *wording) policyChange() {
 			clause = choose(strategy == "default", "connections are no longer balanced", "connections are now balanced by "+strategy)
 		case "reporters":
 			clause = "reporters are now " + cmp.Or(spaced(w.take(part)), "the default")
-		case "audit_per_batch", "hold_new_variants":
+		case "audit_per_batch", "hold_new_variants", "primary_by_probe":
 			clause = asWords(part) + " is now " + choose(w.take(part) == "true", "on", "off")
 		case "last_resort":
 			clause = "last resort is now " + choose(w.take(part) == "false", "off", "on")

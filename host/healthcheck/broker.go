@@ -16,6 +16,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/plugins/probe"
 )
 
 // A Plane has targets, in scopes: the service plane's are the endpoints of a
@@ -94,6 +95,9 @@ type Scope struct {
 	Probe   string // plugin; empty = they are not checked
 	Config  *structpb.Struct
 
+	// Forwards says that a host gives the probe a local address for each target with Tunnel.
+	Forwards bool
+
 	// Of a Reducer.
 	Level controlplanev1.CheckLevel // 0 = BASIC
 	Cap   string                    // scopes of this name share Most; empty = there is no bound
@@ -131,6 +135,7 @@ type Target struct {
 	Out             bool
 	Variant, Region string
 	Labels          string // a JSON object, so that targets stay comparable; empty = none
+	Tunnel          bool   // its address is the mTLS port of a TCP endpoint
 
 	// Of a Reducer.
 	Proxy        string
@@ -144,6 +149,7 @@ type Options struct {
 	Store      store.Store
 	Planes     map[string]Plane // by name, without a slash
 	Rules      Rules
+	Forwarder  probe.Forwarder       // see Scope.Forwards
 	Window     int                   // tasks that a checker outside holds at most; 0 = limits.CheckWindow
 	Logger     hclog.Logger          // nil = no log
 	Registerer prometheus.Registerer // nil = no metrics

@@ -141,6 +141,9 @@ func (c *Checker) check(ctx context.Context, t Task) Report {
 	r := Report{Plane: t.Plane, Scope: t.Scope, ID: t.ID, Token: t.Token, Subject: t.Subject(), Result: controlplanev1.HealthObservation_RESULT_INCONCLUSIVE}
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(max(t.Attempts, 1))*(t.Timeout+probe.Slack))
 	defer cancel()
+	if t.Forward {
+		ctx = probe.WithForwarder(ctx, c.broker.o.Forwarder)
+	}
 	for range max(t.Attempts, 1) {
 		address, service := t.Address, t.Scope
 		if t.Proxy != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/crash"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/corruption"
 	"github.com/dodona-project/dodona/internal/protocol"
 	"github.com/dodona-project/dodona/sdk/worker/upstream"
 )
@@ -41,6 +42,7 @@ type Task struct {
 	// Of an endpoint.
 	Variant string
 	Labels  map[string]string
+	Forward bool // see Scope.Forwards
 
 	// Of a proxy. The credential was looked up for this claim, and is nowhere kept.
 	Level        controlplanev1.CheckLevel // 0 = BASIC
@@ -369,6 +371,10 @@ func (c *claiming) lease(o *offer, id string) (task *Task, stays bool, err error
 		Level: o.level(), Routing: t.Routing, URL: t.Url, Timeout: rules.Timeout, Attempts: rules.Attempts,
 		Deadline: time.UnixMilli(c.now).Add(rules.Deadline()), Overdue: time.Duration(c.now-t.DueMs) * time.Millisecond,
 	}
+	give.Forward, err = forwards(c.tx, o.plane, o.scope, o.Scope, id)
+	if corruption.Ignore(err) != nil {
+		return nil, false, err
+	}
 	if r, ok := o.plane.(Reducer); ok {
 		give.Proxy = &controlplanev1.Proxy{ProxyId: t.ProxyId}
 		ready, err := r.Prepare(c.tx, give)
@@ -391,6 +397,9 @@ func (c *claiming) lease(o *offer, id string) (task *Task, stays bool, err error
 		return nil, true, saveCheck(c.tx, p, t)
 	}
 	t.HintOnly = cannotDetect && give.Proxy.GetProtocolHint()
+	if give.Forward { // an external checker sees only the mTLS port, so the hosts repeat a check that fails there
+		t.HintOnly = c.own.Outside
+	}
 	if t.Token != "" {
 		c.metrics.expired.Inc()
 	}

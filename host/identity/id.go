@@ -24,6 +24,8 @@ const (
 
 	// Rehearsal is rehearsal/<service>. ParseID rejects it, so it has no role, token or renewal.
 	Rehearsal Kind = "rehearsal"
+	// Probe is host-probe/<service>, which ParseID rejects too.
+	Probe Kind = "host-probe"
 )
 
 // MaxIDLen bounds a SPIFFE ID, in bytes.

@@ -29,6 +29,16 @@ func IsRehearsal(id spiffeid.ID) bool {
 // ForRehearsal issues the SVID of one rehearsal, with its key. The issuance is audited, but it
 // is not in the inventory, which expects an identity to renew.
 func (i *Issuer) ForRehearsal(ctx context.Context, service string, ttl time.Duration) (*SVID, error) {
+	return i.forOneService(ctx, Rehearsal, service, ttl, "turn off rehearse")
+}
+
+// ForProbe is ForRehearsal for the health checks of a TCP service.
+func (i *Issuer) ForProbe(ctx context.Context, service string, ttl time.Duration) (*SVID, error) {
+	return i.forOneService(ctx, Probe, service, ttl, "give the probe a port")
+}
+
+// forOneService issues an SVID that only one service admits. alternative is what a user can do without it.
+func (i *Issuer) forOneService(ctx context.Context, kind Kind, service string, ttl time.Duration, alternative string) (*SVID, error) {
 	v := i.now.Load()
 	if v.signer == nil || v.conflict != "" {
 		return nil, errNoSigner
@@ -41,14 +51,14 @@ func (i *Issuer) ForRehearsal(ctx context.Context, service string, ttl time.Dura
 	if err != nil {
 		return nil, err
 	}
-	id := ID{TrustDomain: i.o.TrustDomain, Kind: Rehearsal, Name: service}
+	id := ID{TrustDomain: i.o.TrustDomain, Kind: kind, Name: service}
 	leaf, err := v.signer.Sign(id, key.Public(), i.o.Wall(), ttl, min(ttl/2, i.o.MinTTL))
 	if err != nil {
 		return nil, err
 	}
 	bundle, err := i.bundleFor(v, leaf)
 	if errors.Is(err, errUntrustedCA) { // its advice is for a workload
-		return nil, errors.New("the host's CA is not in its trust bundle; set identity.ca_cert to an intermediate CA from your PKI, or turn off rehearse")
+		return nil, errors.New("the host's CA is not in its trust bundle; set identity.ca_cert to an intermediate CA from your PKI, or " + alternative)
 	}
 	if err != nil {
 		return nil, err
@@ -60,7 +70,7 @@ func (i *Issuer) ForRehearsal(ctx context.Context, service string, ttl time.Dura
 	if err := i.o.Store.Update(ctx, store.Soft, func(tx store.Tx) error {
 		return i.o.Audit.Append(tx, audit.HostChain, audit.Entry{Kind: "svid.issue", Actor: i.OwnID().String(), Detail: map[string]string{
 			"spiffe_id": id.String(), "serial": hex.EncodeToString(leaf.Serial.Bytes()),
-			"not_after_ms": strconv.FormatInt(leaf.NotAfter.UnixMilli(), 10), "via": string(Rehearsal),
+			"not_after_ms": strconv.FormatInt(leaf.NotAfter.UnixMilli(), 10), "via": string(kind),
 		}})
 	}); err != nil {
 		return nil, err

@@ -15,6 +15,7 @@ var alarmTitles = map[string]string{
 	"controller":      "a controller needs attention",
 	"crossing":        "a call has crossed a boundary",
 	"environment":     "the pool serves several environments",
+	"failover":        "the probe selects no primary",
 	"gateway":         "a gateway has disappeared",
 	"identity":        "the CA or an identity needs attention",
 	"kubernetes":      "Kubernetes authentication needs attention",

@@ -1,12 +1,14 @@
 package service
 
 import (
+	"cmp"
 	"encoding/json"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/healthcheck"
+	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 )
@@ -37,18 +39,23 @@ func (p *Plane) Scopes(tx store.ReadTx) ([]string, error) {
 		names[i] = e.Member
 	}
 	// For Scope, which is asked about each.
-	return names, store.Fetch(tx, entries, headKey, policyKey)
+	return names, store.Fetch(tx, entries, headKey, policyKey, connections.Key)
 }
 
 // Scope says how a service's endpoints are checked. Its version moves with the
 // head, which every change of an endpoint or of the policy writes.
 func (p *Plane) Scope(tx store.ReadTx, service string) (healthcheck.Scope, error) {
-	head, err := tx.Get(headKey(service))
+	records, err := tx.GetMany(headKey(service), policyKey(service), connections.Key(service))
 	if err != nil {
 		return healthcheck.Scope{}, err
 	}
-	policy, err := p.Policy(tx, service)
-	return healthcheck.Scope{Version: head.Version, Probe: policy.GetProbe(), Config: policy.GetProbeConfig()}, err
+	how, probeErr := Probes{p}.Probe(tx, service)
+	rule, err := tcpRule(tx, service)
+	if rule.GetByProbe() { // package failover checks it
+		how = healthcheck.Scope{}
+	}
+	how.Version = records[0].Version
+	return how, cmp.Or(probeErr, err)
 }
 
 // Targets lists a service's endpoints that do not drain: those that do are about
@@ -70,7 +77,7 @@ func (p *Plane) Targets(tx store.ReadTx, service string) ([]healthcheck.Target, 
 		}
 		targets = append(targets, healthcheck.Target{
 			ID: e.id, Address: ep.Endpoint.Address, RegisteredMs: ep.RegisteredMs, Out: ep.Out,
-			Variant: ep.Endpoint.Variant, Region: ep.Endpoint.Region, Labels: string(labels),
+			Variant: ep.Endpoint.Variant, Region: ep.Endpoint.Region, Labels: string(labels), Tunnel: ep.Tcp && ep.Endpoint.Mtls,
 		})
 	}
 	return targets, nil

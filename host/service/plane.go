@@ -26,6 +26,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/residency/regions"
 	"github.com/dodona-project/dodona/host/service/connections"
+	"github.com/dodona-project/dodona/host/service/failover"
 	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/snapshot"
@@ -39,6 +40,7 @@ import (
 type Plane struct {
 	Flags       *flags.Manager // has the plane's store and audit log
 	Connections *connections.Manager
+	Failover    *failover.Controller
 
 	SilentCertificates *SilentCertificates
 
@@ -55,6 +57,7 @@ func New(st store.Store, log *audit.Log, hostID string) *Plane {
 	p.SilentCertificates = newSilentCertificates()
 	p.Flags = flags.New(st, log, flagServices{p})
 	p.Connections = connections.New(connectionServices{p}, log, p.host)
+	p.Failover = &failover.Controller{Store: st, Services: Probes{p}, Connections: p.Connections, Plane: CheckPlane, Host: p.host}
 	return p
 }
 

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -41,6 +42,10 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 	if err != nil {
 		return err
 	}
+	probed, err := Probes{p}.checkAfresh(ctx, actor, req)
+	if err != nil {
+		return err
+	}
 	if ChangesRule(req) {
 		ctx = store.WithPriority(ctx, store.Critical)
 	}
@@ -50,20 +55,26 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 		ctx = replication.Optional(ctx)
 	}
 	return p.store.Update(ctx, store.Hard, func(tx store.Tx) error {
-		if err := p.putPolicy(tx, actor, req, away); err != nil {
+		if err := p.putPolicy(tx, actor, isAdmin(ctx), req, away); err != nil {
+			return err
+		}
+		if err := probed.Begin(tx); err != nil {
 			return err
 		}
 		editor := p.Connections.Edit(tx, req.Service)
 		if err := editor.SetStrategy(actor, req.Strategy, isAdmin(ctx)); err != nil {
 			return err
 		}
-		return editor.Set(actor, req)
+		if err := editor.Set(actor, req); err != nil {
+			return err
+		}
+		return probed.Finish(tx)
 	})
 }
 
 // putPolicy applies the settings that the policy's record has. If they change, it fails with away,
 // which may be nil.
-func (p *Plane) putPolicy(tx store.Tx, actor string, req *donav1.SetServicePolicyRequest, away error) error {
+func (p *Plane) putPolicy(tx store.Tx, actor string, admin bool, req *donav1.SetServicePolicyRequest, away error) error {
 	record, err := policyRecord(tx, req.Service)
 	if err != nil {
 		return err
@@ -75,6 +86,14 @@ func (p *Plane) putPolicy(tx store.Tx, actor string, req *donav1.SetServicePolic
 		return refusal.Field("probe_config", "requires a probe") // taken away meanwhile
 	}
 	changed := changedParts(old, next)
+	adminProbe, err := adminProbeAfter(tx, admin, req, record, next)
+	if err != nil {
+		return err
+	}
+	if bytes.Equal(adminProbe, probeOf(old).Digest()) && !hasAdminProbe(record) { // an admin has repeated it
+		changed = append(changed, "probe")
+	}
+	record.AdminProbe = adminProbe
 	if req.HoldNewVariants != nil {
 		if holdSetting(record) == nil && !*req.HoldNewVariants {
 			changed = append(changed, "hold_new_variants")
@@ -159,7 +178,7 @@ func (p *Plane) putPolicy(tx store.Tx, actor string, req *donav1.SetServicePolic
 func ChangesRule(request proto.Message) bool {
 	switch req := request.(type) {
 	case *donav1.SetServicePolicyRequest:
-		connections := req.Plaintext != nil || req.Primary != ""
+		connections := req.Plaintext != nil || req.Primary != "" || req.PrimaryByProbe != nil
 		residency := req.Residency != nil || req.ClearResidency || req.CrossBoundary != nil
 		return connections || residency
 	case *donav1.SetIngressRequest, *donav1.SetSharedServiceRequest:

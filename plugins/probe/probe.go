@@ -91,10 +91,20 @@ func (e *RequestError) Error() string { return "check request: " + e.Field + " "
 // Errors: *RequestError and those of plugins.Host.Call; plugins.ErrAway in
 // particular comes at once when the plugin is not ready.
 func (f *Facade) Check(ctx context.Context, plugin string, config *structpb.Struct, req *pluginv1.CheckRequest) (Observation, error) {
-	id := plugins.ID{Kind: plugins.KindProbe, Name: plugin}
 	if err := checkRequest(req); err != nil {
 		return inconclusive(plugin, err), err
 	}
+	call := func(ctx context.Context, req *pluginv1.CheckRequest) (Observation, error) {
+		return f.call(ctx, plugin, config, req)
+	}
+	if forward := ForwarderOf(ctx); forward != nil {
+		return forward(ctx, config, req, call)
+	}
+	return call(ctx, req)
+}
+
+func (f *Facade) call(ctx context.Context, plugin string, config *structpb.Struct, req *pluginv1.CheckRequest) (Observation, error) {
+	id := plugins.ID{Kind: plugins.KindProbe, Name: plugin}
 	fail := func(err error) (Observation, error) {
 		err = fmt.Errorf("check %s by probe %s: %w", target(req), plugin, err)
 		return inconclusive(plugin, err), err
@@ -103,7 +113,7 @@ func (f *Facade) Check(ctx context.Context, plugin string, config *structpb.Stru
 	send := &pluginv1.CheckRequest{
 		InstanceId: in.ID, Proxy: req.GetProxy(), EndpointAddress: req.GetEndpointAddress(), Credential: req.GetCredential(),
 		Level: req.GetLevel(), Url: req.GetUrl(), Timeout: req.GetTimeout(), ExpectStatus: req.GetExpectStatus(),
-		Service: req.GetService(), Variant: req.GetVariant(), Labels: req.GetLabels(),
+		Service: req.GetService(), Variant: req.GetVariant(), Labels: req.GetLabels(), ForwardedTo: req.GetForwardedTo(),
 	}
 	ctx = plugins.WithSecrets(ctx, secrets(req.GetCredential())...)
 	var reply *pluginv1.CheckReply

@@ -72,6 +72,7 @@ type probeCall struct {
 	probe   string
 	config  *structpb.Struct
 	req     *pluginv1.CheckRequest
+	forward probe.Forwarder // may be nil
 	at      time.Time
 	healthy bool
 }
@@ -96,7 +97,7 @@ func (r *RecentProbes) Check(ctx context.Context, probes *probe.Facade, name str
 	if r.checks == nil {
 		r.checks = map[plugins.ID][]probeCall{}
 	}
-	r.checks[id] = append(calls, probeCall{name, config, req, now, health[o.Result] == passed})
+	r.checks[id] = append(calls, probeCall{name, config, req, probe.ForwarderOf(ctx), now, health[o.Result] == passed})
 	return o, err
 }
 
@@ -114,6 +115,6 @@ func (r *RecentProbes) Targets(_ context.Context, id plugins.ID) (targets []Targ
 }
 
 func (c probeCall) repeat(ctx context.Context, caller Caller) outcome {
-	o, _ := probe.New(caller).Check(ctx, c.probe, c.config, c.req) // the observation describes the error
+	o, _ := probe.New(caller).Check(probe.WithForwarder(ctx, c.forward), c.probe, c.config, c.req) // the observation describes the error
 	return outcome{cmp.Or(health[o.Result], errored), o.Detail}
 }

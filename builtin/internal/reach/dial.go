@@ -1,6 +1,7 @@
 package reach
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,8 @@ import (
 	"strconv"
 	"syscall"
 	"time"
+
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
 
 const (
@@ -30,6 +33,16 @@ type Resolver interface {
 type Dialer struct {
 	Policy   Policy
 	Resolver Resolver // nil = the system's
+
+	forward string // the host's local address, which replaces any other
+}
+
+// DialerFor returns the dialer of one check. allow is from the probe's configuration.
+func DialerFor(req *pluginv1.CheckRequest, allow []string, resolver Resolver) Dialer {
+	if req.GetForwardedTo() != "" { // the host has applied the address rules to the endpoint
+		return Dialer{Policy: Policy{allowed: []string{Loopback}}, forward: req.GetEndpointAddress()}
+	}
+	return Dialer{Policy: Allowing(allow), Resolver: resolver}
 }
 
 // SplitAddress checks that an address is host:port.
@@ -55,7 +68,7 @@ func (d Dialer) Dial(ctx context.Context, address string) (net.Conn, error) {
 
 // DialUnbounded is Dial for a caller that limits its own reads.
 func (d Dialer) DialUnbounded(ctx context.Context, address string) (net.Conn, error) {
-	host, port, err := SplitAddress(address)
+	host, port, err := SplitAddress(cmp.Or(d.forward, address))
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package reach
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -19,9 +20,9 @@ type Ports struct {
 }
 
 // Address returns the host:port to check. The host is always the endpoint's, and the
-// caller still has to dial it under the address rules.
+// caller still has to dial it with [DialerFor].
 func (p Ports) Address(req *pluginv1.CheckRequest) (string, error) {
-	address := req.GetEndpointAddress()
+	address := cmp.Or(req.GetForwardedTo(), req.GetEndpointAddress())
 	host, _, err := SplitAddress(address)
 	label, labeled := req.GetLabels()[p.PortLabel]
 	switch {

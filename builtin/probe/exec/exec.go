@@ -95,8 +95,12 @@ func (Probe) Check(ctx context.Context, req *pluginv1.CheckRequest) (*pluginv1.C
 	if err != nil {
 		return reach.Failed(ctx, err), nil
 	}
+	allow, forwarded := c.Allow, req.GetForwardedTo() != ""
+	if forwarded {
+		allow = append(slices.Clone(allow), reach.Loopback)
+	}
 	hostname, port, _ := reach.SplitAddress(address) // Address has checked it
-	addresses, err := reach.Dialer{Policy: reach.Allowing(c.Allow)}.Resolve(ctx, hostname)
+	addresses, err := reach.Dialer{Policy: reach.Allowing(allow)}.Resolve(ctx, hostname)
 	if err != nil {
 		return reach.Failed(ctx, err), nil
 	}
@@ -105,7 +109,14 @@ func (Probe) Check(ctx context.Context, req *pluginv1.CheckRequest) (*pluginv1.C
 	if len(cmd.Networks) > 0 && !slices.ContainsFunc(cmd.Networks, func(p netip.Prefix) bool { return p.Contains(ip) }) {
 		return reach.Failed(ctx, &reach.Refusal{What: ip.String(), Why: "it is outside the networks of command " + cmd.Name}), nil
 	}
-	result, err := cmd.Run(ctx, values(req, hostname, netip.AddrPortFrom(ip, port)))
+	to := netip.AddrPortFrom(ip, port)
+	if forwarded {
+		to, err = netip.ParseAddrPort(req.GetEndpointAddress())
+	}
+	if err != nil {
+		return nil, err
+	}
+	result, err := cmd.Run(ctx, values(req, hostname, to))
 	if errors.Is(err, context.DeadlineExceeded) {
 		return reach.Failed(ctx, err), nil
 	} else if err != nil {

@@ -67,7 +67,7 @@ func (p Probe) CheckWith(ctx context.Context, c Config, req *pluginv1.CheckReque
 			ctx = metadata.AppendToOutgoingContext(ctx, name, values[0])
 		}
 	}
-	door := &door{dialer: reach.Dialer{Policy: reach.Allowing(c.Allow), Resolver: p.Resolver}}
+	door := &door{dialer: reach.DialerFor(req, c.Allow, p.Resolver)}
 	secure := insecure.NewCredentials()
 	if c.TLS != nil {
 		secure = &watched{TransportCredentials: credentials.NewTLS(c.TLS.Client(address)), door: door}

@@ -132,7 +132,7 @@ func (p Probe) CheckWith(ctx context.Context, c Config, req *pluginv1.CheckReque
 	if len(req.GetExpectStatus()) > 0 {
 		c.ExpectStatus = req.GetExpectStatus()
 	}
-	client := p.client(life, c, address)
+	client := p.client(life, c, address, reach.DialerFor(req, c.Allow, p.Resolver))
 	resp, err := client.Do(r)
 	if err != nil {
 		return failed(ctx, err)
@@ -193,8 +193,7 @@ func good(code uint32, expect []uint32) bool {
 // client makes a client for one check, whose connections end with life: the transport
 // goes on with a handshake that nobody waits for any more. Nothing is kept for the next
 // check, which may have another address behind the same name.
-func (p Probe) client(life context.Context, c Config, address string) *http.Client {
-	dialer := reach.Dialer{Policy: reach.Allowing(c.Allow), Resolver: p.Resolver}
+func (p Probe) client(life context.Context, c Config, address string, dialer reach.Dialer) *http.Client {
 	return &http.Client{
 		Transport: &http.Transport{
 			DialContext: func(_ context.Context, _, to string) (net.Conn, error) {

@@ -56,7 +56,7 @@ func (p Probe) CheckWith(ctx context.Context, c Config, req *pluginv1.CheckReque
 	if err != nil {
 		return reach.Failed(ctx, err)
 	}
-	raw, err := reach.Dialer{Policy: reach.Allowing(c.Allow), Resolver: p.Resolver}.Dial(ctx, address)
+	raw, err := reach.DialerFor(req, c.Allow, p.Resolver).Dial(ctx, address)
 	if err != nil {
 		return reach.Failed(ctx, err)
 	}

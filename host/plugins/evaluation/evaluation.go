@@ -52,8 +52,8 @@ type Service struct {
 	Analyses analysis.Caller // carries the calls of a dry run to Plugins
 
 	// For probes.
-	Endpoints    func(tx store.ReadTx, service string) ([]healthcheck.Target, error)
-	ProbeTimeout time.Duration
+	Probes  Probes
+	Checker *healthcheck.Direct
 
 	running atomic.Int32
 }

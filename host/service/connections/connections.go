@@ -81,6 +81,9 @@ func (c Editor) save(record *statev1.Connections) error {
 	if err := c.noteSwitch(record); err != nil {
 		return err
 	}
+	if err := c.listByProbe(record); err != nil {
+		return err
+	}
 	if err := store.Save(c.tx, Key(c.service), record); err != nil {
 		return err
 	}

@@ -167,6 +167,9 @@ func (c Editor) possiblyFormer(rule *statev1.TcpRule) (ids []primaryID, err erro
 // saveRecovered stores an earlier choice. Unlike a new one, it keeps its epoch, and fences nothing.
 func (c Editor) saveRecovered(record *statev1.Connections) error {
 	record.Service, record.Handover = c.service, nil
+	if err := c.listByProbe(record); err != nil {
+		return err
+	}
 	if err := store.Save(c.tx, Key(c.service), record); err != nil {
 		return err
 	}

@@ -48,7 +48,8 @@ func (c Editor) SettlePrimaries() error {
 		if current, ok := g.recorded(rule); ok {
 			g.assign(rule, current)
 		}
-		if rule.Manual || rule.Balanced || len(g.assigned(rule)) > 0 {
+		chosenOtherwise := rule.Manual || rule.Balanced || rule.ByProbe
+		if chosenOtherwise || len(g.assigned(rule)) > 0 {
 			continue
 		}
 		if candidates := g.candidates(rule, endpoints); len(candidates) == 1 && !g.wouldSplit(rule, candidates[0]) {

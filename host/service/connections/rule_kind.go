@@ -111,6 +111,8 @@ func describeConnections(service string, rule *rules.Rule) string {
 		return service + " does not forbid plaintext"
 	case len(record.Tcp.GetPrimaries()) == 0:
 		return service + " has no primary"
+	case record.Tcp.ByProbe:
+		return "the primary of " + service + " follows its probe, and is " + stored.Abridge(allPrimaries(record.Tcp))
 	}
 	return "the primary of " + service + " is " + stored.Abridge(allPrimaries(record.Tcp))
 }

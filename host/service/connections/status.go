@@ -92,7 +92,7 @@ func Warning(tx store.ReadTx, beat *donav1.EndpointHeartbeat) (string, error) {
 func roleWarning(rule *statev1.TcpRule, beat *donav1.EndpointHeartbeat) string {
 	id, service := beat.EndpointId, beat.Service
 	switch {
-	case IsBalancedOver(rule, beat.Replica):
+	case IsBalancedOver(rule, beat.Replica), rule.ByProbe:
 		return ""
 	case rule.Balanced:
 		return OtherKindWarning(service, rule, []string{id})

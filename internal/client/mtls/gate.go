@@ -28,6 +28,10 @@ const (
 	RehearsalCaller = "@rehearsal"
 	rehearsalPrefix = "/rehearsal/"
 
+	// probeCaller names the hosts' health checks of a TCP service, which it admits too.
+	probeCaller = "@probe"
+	probePrefix = "/host-probe/"
+
 	// startupWait is how long after its start a gate makes callers wait for a host's list. A
 	// server can be registered before that list arrives, and a cached list may be outdated.
 	startupWait = 2 * time.Second
@@ -72,6 +76,7 @@ type Peer struct {
 	id        spiffeid.ID
 	service   string // empty unless it is a workload
 	rehearses string // the service that it rehearses, or empty
+	probes    string // the service that it probes, or empty
 	digest    string
 	leaf      *x509.Certificate
 }
@@ -90,6 +95,9 @@ func PeerOf(state *tls.ConnectionState) *Peer {
 	peer := &Peer{id: id, service: serviceOf(id), digest: string(digest[:]), leaf: leaf}
 	if service, ok := strings.CutPrefix(id.Path(), rehearsalPrefix); ok {
 		peer.rehearses = service
+	}
+	if service, ok := strings.CutPrefix(id.Path(), probePrefix); ok {
+		peer.probes = service
 	}
 	return peer
 }
@@ -183,8 +191,11 @@ func (g *Gate) plaintext() donav1.CallerList_Plaintext {
 
 // nameOf returns the service that a peer calls as, or "" if it may call none.
 func (g *Gate) nameOf(peer *Peer) string {
-	if peer.rehearses == g.Service {
+	switch g.Service {
+	case peer.rehearses:
 		return RehearsalCaller
+	case peer.probes:
+		return probeCaller
 	}
 	return peer.service
 }
@@ -214,7 +225,9 @@ func (g *Gate) authorize(peer *Peer) error {
 		return g.noListError()
 	case list.revokes(peer):
 		return revokedError(peer)
-	case caller != RehearsalCaller && !list.consumers[everyone] && !list.consumers[caller]:
+	case caller == RehearsalCaller, caller == probeCaller:
+		return nil
+	case !list.consumers[everyone] && !list.consumers[caller]:
 		return fmt.Errorf("%s is not shared with %s; an admin can grant access with dona share add %[1]s --consumer %[2]s", g.Service, peer.service)
 	}
 	return nil

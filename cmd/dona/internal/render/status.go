@@ -308,7 +308,8 @@ func (s Style) Policy(reply *donav1.StatusReply) []string {
 		}
 		out = append(out, line("variants", text))
 	}
-	return append(out, line("probe", orDefault(p.GetProbe(), "none")+config(p.GetProbeConfig())))
+	out = append(out, line("probe", orDefault(p.GetProbe(), "none")+config(p.GetProbeConfig())))
+	return append(out, failoverPolicy(reply, line)...)
 }
 
 func config(c *structpb.Struct) string {

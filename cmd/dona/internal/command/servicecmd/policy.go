@@ -31,6 +31,7 @@ type policyFlags struct {
 	perBatch, lastResort     bool
 	crossBoundary, plaintext bool
 	primary, primaryFor      string
+	primaryByProbe           bool
 	upstreamTimeout          time.Duration
 }
 
@@ -50,6 +51,7 @@ func policySetCommand(a *cliapp.App) *cobra.Command {
   dona policy set checkout --clear-residency
   dona policy set checkout --plaintext=false
   dona policy set db --primary db-2
+  dona policy set db --probe pg-primary --primary-by-probe
   dona policy set rates --cross-boundary`,
 		Long: `Changing the strategy or the probe clears its configuration.
 
@@ -108,6 +110,7 @@ switch still applies, and the command names the callers and exits 5.`,
 	fl.BoolVar(&f.plaintext, "plaintext", false, "accept callers without mTLS; --plaintext=false also keeps all traffic from endpoints without it; audited, and requires the admin role")
 	fl.StringVar(&f.primary, "primary", "", "ID of the endpoint of a TCP service that gets the connections, from the callers in its boundary; audited")
 	fl.StringVar(&f.primaryFor, "primary-for", "", "with --primary: switch only the callers in this region's boundary or, if it has none, those outside every boundary")
+	fl.BoolVar(&f.primaryByProbe, "primary-by-probe", false, "follow the database's own failover: each boundary's primary is the one endpoint that passes the service's probe; audited, and requires the admin role")
 	fl.BoolVar(&f.hold, "hold-new-variants", true, "send no traffic to a new variant until a rollout, weight or flag selects it; if false, all variants share the traffic while there are no weights")
 	fl.BoolVar(&f.lastResort, "last-resort", true, "use other variants and unhealthy or silent endpoints when a request has no eligible endpoint")
 	fl.StringSliceVar(&f.reporters, "reporter", nil, "caller services whose reports count toward rollouts, or '*' for all; repeatable; replaces the current list")
@@ -131,7 +134,7 @@ func (f *policyFlags) request(a *cliapp.App, service string, flags *pflag.FlagSe
 		Service: service, Strategy: f.strategy, Probe: f.probe, ClearResidency: f.clear,
 		AuditPerBatch: ifSet("audit-per-batch", &f.perBatch), LastResort: ifSet("last-resort", &f.lastResort), HoldNewVariants: ifSet("hold-new-variants", &f.hold),
 		CrossBoundary: ifSet("cross-boundary", &f.crossBoundary), Plaintext: ifSet("plaintext", &f.plaintext),
-		Primary: f.primary, PrimaryFor: f.primaryFor,
+		Primary: f.primary, PrimaryFor: f.primaryFor, PrimaryByProbe: ifSet("primary-by-probe", &f.primaryByProbe),
 	}
 	if d := f.upstreamTimeout; d < 0 || d > limits.MaxUpstreamTimeout || d%time.Millisecond != 0 {
 		return nil, cliapp.Usagef("--upstream-timeout must be between 0 and %s, in whole milliseconds, got %s", limits.MaxUpstreamTimeout, d)
