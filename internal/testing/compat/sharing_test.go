@@ -14,9 +14,9 @@ import (
 // caller of an existing TCP service, and neither may open a new one.
 func TestUpgradeSharesADatabaseWithItsCallers(t *testing.T) {
 	t.Parallel()
-	const upgraded, previous = "127.0.0.1:7600", "127.0.0.1:7610"
 	g := newGuide(t, current, released)
 	g.sh(releasedPair)
+	upgraded, previous := g.local("127.0.0.1:7600"), g.local("127.0.0.1:7610")
 	for _, service := range []string{"db", "fresh", "reports", "blog"} {
 		g.enroll("--service "+service, service)
 	}
