@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/client"
+	"github.com/dodona-project/dodona/internal/client/fence"
 	"github.com/dodona-project/dodona/internal/client/inflight"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 )
@@ -19,9 +20,6 @@ const (
 
 	// switchDelay is how much later than a former primary a caller may learn of a switch.
 	switchDelay = 2 * time.Second
-
-	// notPrimary is in the refusal of a server that is not a primary.
-	notPrimary = "is not the primary"
 )
 
 // failover chooses the further endpoints for a connection that none has accepted yet.
@@ -46,7 +44,7 @@ func (f *failover) next(ctx context.Context, failed *client.Pick, cause error) (
 		pick, err := f.service.Failover(ctx, decide.Request{Tried: f.tried}, failed.Decision)
 		return pick, err == nil
 	}
-	if reason, refused := errors.AsType[refusal](cause); refused && strings.Contains(string(reason), notPrimary) {
+	if reason, refused := errors.AsType[refusal](cause); refused && strings.Contains(string(reason), fence.NotPrimary) {
 		f.awaitSwitch(ctx, endpoint)
 	}
 	if !errors.Is(cause, errSwitched) && !isReplaced(f.service, endpoint) {
