@@ -162,7 +162,7 @@ func (v summaryViews) status(ctx context.Context, name string) (*donav1.ServiceS
 			reply.Config = built.Config
 			reply.Traffic, errs[4] = built.Traffic(tx)
 			var tcp *donav1.StatusReply
-			tcp, errs[5] = tcpStatus(tx, built)
+			tcp, errs[5] = tcpStatus(tx, v.c.Plane, built)
 			if tcp != nil {
 				reply.Config, reply.Connections, reply.Shared = tcp.Config, tcp.Connections, tcp.Shared
 			}

@@ -11,14 +11,14 @@ import (
 )
 
 // tcpStatus returns what a summary shows of a TCP service. It is nil for any other service.
-func tcpStatus(tx store.ReadTx, built *service.Snapshot) (*donav1.StatusReply, error) {
+func tcpStatus(tx store.ReadTx, plane *service.Plane, built *service.Snapshot) (*donav1.StatusReply, error) {
 	status, statusErr := built.TCPStatus(tx)
 	if status == nil {
 		return nil, statusErr
 	}
 	access, err := sharing.Load(tx, built.Config.Service)
 	status.Shared = access.Status()
-	return status, cmp.Or(statusErr, err)
+	return status, cmp.Or(statusErr, err, plane.Failover.AddStatus(tx, built.Config.Service, status))
 }
 
 // addTCPSummary builds the snapshot only of a TCP service.
@@ -31,7 +31,7 @@ func addTCPSummary(tx store.ReadTx, plane *service.Plane, summary *donav1.Servic
 	if err != nil {
 		return err
 	}
-	status, err := tcpStatus(tx, built)
+	status, err := tcpStatus(tx, plane, built)
 	summary.Connections, summary.Shared = status.GetConnections(), status.GetShared()
 	return err
 }

@@ -47,7 +47,7 @@ step("lets a deployer switch the primary, and shows that the former one is fence
   await button("Make primary", row("db-b")).click();
   await sees("first promote db-b in the database", dialog());
   await confirm("Switch");
-  await sees("The former primary db-z is fenced", card("Connections"));
+  await sees("The former primary db-z is fenced", card("Last switch"));
   assert.equal(await primary(), "db-b");
   assert.equal(await button("Start rollout").count(), 0);
   await inspect("primary-switched");
@@ -85,7 +85,7 @@ step("names who has not confirmed a switch", async () => {
   await sees("Silent", row("db-b"));
   await button("Make primary", row("db-z")).click();
   await confirm("Switch");
-  await sees("The former primary db-b is not fenced", card("Connections"));
-  await sees(/have not confirmed the switch.*blog/, card("Connections"));
+  await sees("The former primary db-b is not fenced", card("Last switch"));
+  await sees(/have not confirmed the switch.*blog/, card("Last switch"));
   await inspect("primary-unconfirmed");
 });

@@ -3,6 +3,7 @@ import { call } from "../api";
 import type { Endpoint, PrimarySwitch, ServiceSummary, SharedService, StatusReply } from "../api.gen";
 import { confirmAction } from "../components/dialog";
 import { Card, Facts, Notice } from "../components/layout";
+import { printable } from "../format";
 import { distinctPrimaries, primaryName, standbyNames, troubledPrimaries } from "../primaries";
 import { usePermissions } from "../session";
 
@@ -23,68 +24,68 @@ export function protocol({ connections, policy }: StatusReply) {
 export const mtlsRule = ({ connections }: Pick<StatusReply, "connections">) =>
   connections && !connections.plaintext_accepted ? "Required" : "Not required";
 
-function SwitchResult({ last }: { last: PrimarySwitch }) {
+export function LastSwitch({ last }: { last: PrimarySwitch }) {
   const { former = [], unfenced = [], pending_primaries: pending, more_unconfirmed_callers: more } = last;
   const fenced = former.filter((id) => !unfenced.some((e) => e.id === id));
   const callers = last.unconfirmed_callers?.join(", ");
   return (
-    <div class="stack">
-      {fenced.map((id) => (
-        <Notice key={id} tone="good">{`The former primary ${id} is fenced: it refuses its callers' sessions.`}</Notice>
-      ))}
-      {unfenced.map(({ id, reason }) => (
-        <Notice key={id} tone="warn">{`The former primary ${id} is not fenced, because ${reason}.`}</Notice>
-      ))}
-      {callers && (
-        <Notice tone="bad">
-          {`These callers have not confirmed the switch, and may still write to the former primary: ${callers}${more ? ` and ${more} more` : ""}. Stop that database.`}
-        </Notice>
-      )}
-      {pending && (
-        <Notice tone="warn">{`The new primary ${pending.join(", ")} has not confirmed the switch yet.`}</Notice>
-      )}
-    </div>
+    <Card title="Last switch">
+      <div class="body stack">
+        {fenced.map((id) => (
+          <Notice
+            key={id}
+            tone="good"
+          >{`The former primary ${id} is fenced: it refuses its callers' sessions.`}</Notice>
+        ))}
+        {unfenced.map(({ id, reason }) => (
+          <Notice key={id} tone="warn">{`The former primary ${id} is not fenced, because ${reason}.`}</Notice>
+        ))}
+        {callers && (
+          <Notice tone="bad">
+            {`These callers have not confirmed the switch, and may still write to the former primary: ${callers}${more ? ` and ${more} more` : ""}. Stop that database.`}
+          </Notice>
+        )}
+        {pending && (
+          <Notice tone="warn">{`The new primary ${pending.join(", ")} has not confirmed the switch yet.`}</Notice>
+        )}
+      </div>
+    </Card>
   );
 }
 
 export function Connections({ service, status }: { service: string; status: StatusReply }) {
-  const { primaries = [], last_switch: last } = status.connections ?? {};
+  const { primaries = [] } = status.connections ?? {};
   const others = primaries.length > 1 && " for callers outside every boundary";
   return (
     <Card title="Connections">
-      <div class="stack">
-        <Facts
-          items={{
-            Protocol: protocol(status),
-            Primary:
-              primaries.length > 0 &&
-              primaries.map((primary) => (
-                <div key={primary.boundary}>
-                  {primaryName(primary)}
-                  {primary.boundary ? ` for callers in boundary ${primary.boundary}` : others}
-                </div>
-              )),
-            Replicas: standbyNames(status.connections).join(", ") || "None",
-            mTLS: mtlsRule(status),
-            "Who may call": (
-              <>
-                {whoMayCall(status.shared)}
-                {status.shared?.nobody && (
-                  <p class="note">
-                    Admit one with <code>dona share add {service} --consumer SERVICE</code>
-                  </p>
-                )}
-              </>
-            ),
-          }}
-        />
-        {last && (
-          <div>
-            <h3>Last switch</h3>
-            <SwitchResult last={last} />
-          </div>
-        )}
-      </div>
+      <Facts
+        items={{
+          Protocol: protocol(status),
+          Primary:
+            primaries.length > 0 &&
+            primaries.map((primary) => (
+              <div key={primary.boundary}>
+                {primaryName(primary)}
+                {primary.boundary ? ` for callers in boundary ${primary.boundary}` : others}
+              </div>
+            )),
+          Replicas: standbyNames(status.connections).join(", ") || "None",
+          Probe: status.connections?.primary_checks?.map(({ endpoint_id: id, passes, reason }) => (
+            <div key={id}>{passes ? `${id} passes` : printable(`${id} does not pass: ${reason}`)}</div>
+          )),
+          mTLS: mtlsRule(status),
+          "Who may call": (
+            <>
+              {whoMayCall(status.shared)}
+              {status.shared?.nobody && (
+                <p class="note">
+                  Admit one with <code>dona share add {service} --consumer SERVICE</code>
+                </p>
+              )}
+            </>
+          ),
+        }}
+      />
     </Card>
   );
 }
@@ -101,7 +102,7 @@ function switchPrimary({ config = {} }: StatusReply, { id, region = "" }: Endpoi
     children: <p class="note">The audit log records this with your identity.</p>,
     async run() {
       await call("SetServicePolicy", { service, primary: id }, switchTimeoutMs);
-      return `Switched to ${id}. Connections shows who has confirmed it.`;
+      return `Switched to ${id}. The page shows who has not confirmed it.`;
     },
   });
 }
@@ -110,9 +111,8 @@ function switchPrimary({ config = {} }: StatusReply, { id, region = "" }: Endpoi
 export function SwitchButton({ status, endpoint }: { status: StatusReply; endpoint: Endpoint }) {
   const { change } = usePermissions();
   const { balanced, waiting_endpoints: waiting = [] } = status.connections ?? {};
-  const isAutomatic = balanced || status.policy?.primary_by_probe;
   const isEligible = endpoint.lb_weight && waiting.includes(endpoint.id ?? "");
-  if (!change || isAutomatic || !isEligible) return null;
+  if (!change || balanced || !isEligible) return null;
   return (
     <button type="button" aria-haspopup="dialog" onClick={() => switchPrimary(status, endpoint)}>
       Make primary

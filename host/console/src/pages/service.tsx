@@ -17,7 +17,7 @@ import { Endpoints, endpointRows } from "./service-endpoints";
 import { Explain } from "./service-explain";
 import { Flags } from "./service-flags";
 import { History } from "./service-history";
-import { Connections, mtlsRule, whoMayCall } from "./service-primary";
+import { Connections, LastSwitch, mtlsRule, whoMayCall } from "./service-primary";
 import { SummaryCard } from "./summary-card";
 
 function Release({ rollout }: { rollout: RolloutStatus }) {
@@ -134,9 +134,11 @@ function Panels({ service, status }: { service: string; status: StatusReply }) {
     return (
       <>
         {endpoints}
+        {status.connections.last_switch && <LastSwitch last={status.connections.last_switch} />}
         {connections}
         <Callers status={status} />
         <Flags service={service} status={status} />
+        <Explain service={service} />
       </>
     );
   const panels: [panel: ComponentChildren, hasContent: boolean][] = [
