@@ -103,8 +103,9 @@ func (p *Plane) noteUpdate(tx store.Tx, service string, was, next *statev1.Endpo
 	if err := p.noteStarting(tx, service, was, next); err != nil {
 		return err
 	}
+	isNews := was == nil || stored.Live(was) || starting(was)
 	switch {
-	case next.Failed && (was == nil || stored.Live(was) || starting(was)):
+	case next.Failed && isNews:
 		return p.noteDeparture(tx, service, &statev1.EndpointState{Endpoint: next.Endpoint, Failure: next.Failure}, crashed)
 	case next.Draining:
 		return p.noteDeparture(tx, service, was, drained)
@@ -116,7 +117,8 @@ func (p *Plane) noteUpdate(tx store.Tx, service string, was, next *statev1.Endpo
 // now has the endpoint's ID, and was not if the same process is back.
 func (p *Plane) noteRegistration(tx store.Tx, service string, previous *statev1.Lease, was, next *statev1.EndpointState) error {
 	// Mass-failure protection keeps the lease of a broken stream, detached.
-	if stored.Live(was) && previous.GetDetached() && !previous.GetRemembered() && was.InstanceId != next.InstanceId {
+	broken := previous.GetDetached() && !previous.GetRemembered()
+	if stored.Live(was) && broken && was.InstanceId != next.InstanceId {
 		return cmp.Or(p.noteDeparture(tx, service, was, crashed), p.noteStarting(tx, service, was, next))
 	}
 	if err := p.noteUpdate(tx, service, was, next); err != nil || was != nil || next.Failed || next.InstanceId == 0 {

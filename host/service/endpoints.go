@@ -261,7 +261,8 @@ func endpointChange(from, to *statev1.EndpointState) change {
 		c.bytes += endpointBytes(to.Endpoint)
 	}
 	// What clients must stop using soon, they hear of soon.
-	c.removal = stored.Live(from) && !stored.Live(to) || lastResortCause(from) != 0 && lastResortCause(to) == 0 && !stored.Live(to)
+	leftLastResort := lastResortCause(from) != 0 && lastResortCause(to) == 0
+	c.removal = !stored.Live(to) && (stored.Live(from) || leftLastResort)
 	if stored.Live(to) && !stored.Live(from) {
 		c.arrival = to
 	}

@@ -63,7 +63,8 @@ func (s *switchover) awaitRow(local, server string) {
 	s.Helper()
 	before := s.rows(server)
 	systest.Eventually(s, func() error {
-		if reply := s.redis(local, "rpush rows x"); s.rows(server) == before {
+		reply := s.redis(local, "rpush rows x")
+		if s.rows(server) == before {
 			return fmt.Errorf("no row has arrived; the reply is %q", reply)
 		}
 		return nil
