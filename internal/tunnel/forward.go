@@ -77,14 +77,18 @@ func (f *Forward) fail(err error) {
 
 func (f *Forward) open(ctx context.Context) (*stream, error) {
 	s, err := new(pool).open(ctx, f.address, f.config.Clone())
-	reason, refused := errors.AsType[refusal](err)
-	if !refused {
-		return s, err
+	if _, refused := errors.AsType[refusal](err); refused {
+		return nil, fmt.Errorf("%w: %w", ErrRefused, err)
 	}
-	if cause, found := strings.CutPrefix(string(reason), ErrNoApplication.Error()); found {
-		return nil, fmt.Errorf("%w%s", ErrNoApplication, cause)
+	return s, err
+}
+
+// refuseWithoutApplication lets a host tell this refusal, which fails a check, from one of its identity.
+func (s *stream) refuseWithoutApplication(caller string, cause error) error {
+	if strings.HasPrefix(caller, "@") {
+		return s.send(frameNoApplication, cause.Error())
 	}
-	return nil, fmt.Errorf("%w: %w", ErrRefused, err)
+	return s.send(frameRefuse, fmt.Sprint(ErrNoApplication, ": ", cause))
 }
 
 func (f *Forward) accept(ctx context.Context) {

@@ -3,7 +3,6 @@ package tunnel
 import (
 	"context"
 	"crypto/tls"
-	"fmt"
 	"net"
 
 	"github.com/dodona-project/dodona/internal/client/fence"
@@ -88,7 +87,7 @@ func (s *Server) serveStream(ctx context.Context, caller *stream, origin mtls.Or
 	conn, err := s.dialer.Dial(ctx)
 	if err != nil {
 		s.warn("cannot connect to the application", "error", err)
-		_ = caller.send(frameRefuse, fmt.Sprint("the endpoint cannot connect to its application: ", err))
+		_ = caller.refuseWithoutApplication(admitted.Caller, err)
 		return false
 	}
 	conn = socket.Adopt(conn)

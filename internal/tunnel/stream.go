@@ -37,6 +37,7 @@ const (
 	frameRefuse
 	frameData
 	frameEnd
+	frameNoApplication // in place of frameRefuse, but only for the hosts, since a caller of 0.10.0 does not know it
 )
 
 const (
@@ -100,12 +101,15 @@ func (s *stream) expect(want frameType, timeout time.Duration) error {
 		return err
 	case kind == want && s.left == 0:
 		return nil
-	case kind != frameRefuse || s.left > maxReason:
+	case (kind != frameRefuse && kind != frameNoApplication) || s.left > maxReason:
 		return fmt.Errorf("unexpected frame of type %d", kind)
 	}
 	reason := make([]byte, s.left)
 	if _, err := io.ReadFull(s.secure, reason); err != nil {
 		return broken(err)
+	}
+	if kind == frameNoApplication {
+		return fmt.Errorf("%w: %s", ErrNoApplication, reason)
 	}
 	return refusal(reason)
 }

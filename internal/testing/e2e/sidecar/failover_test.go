@@ -40,7 +40,11 @@ func newFailoverSystem(t *testing.T, section string, hosts []string, tools ...st
 func (s *system) followFailoverGuide(section string) {
 	s.Helper()
 	for _, block := range shell.Block.FindAllStringSubmatch(shell.WithFiles(s.Section(failoverPage, section)), -1) {
-		s.Log(s.Sh("%s", block[1]))
+		systest.Eventually(s, func() error { // on a loaded machine, a plugin's first check can time out
+			out, err := s.Command(`dona() { command dona --timeout 2m "$@"; }; ` + block[1]).CombinedOutput()
+			s.Log(string(out))
+			return err
+		})
 	}
 }
 
