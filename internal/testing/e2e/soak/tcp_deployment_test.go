@@ -176,14 +176,20 @@ func (r *tcpRun) awaitWrites(database string, callers ...string) {
 	}
 }
 
-// switchPrimary runs the command once, and waits for every caller but the cut-off ones to follow.
+// switchPrimary runs the command, and waits for every caller but the cut-off ones to follow.
 func (r *tcpRun) switchPrimary(s tcpStep, cutOff ...string) (fenced bool) {
 	r.excuse(tcpCallers...)
 	end := r.log.beginSwitch(s.target)
-	output, code := r.Exec(nil, r.Program("dona"), "--host", r.Operator.Hosts(), "--identity", r.Admin, "policy", "set", "db", "--primary", s.target)
-	fenced = code == 0 && !strings.Contains(output, "not fenced")
+	r.until("the switch is acknowledged", func() error {
+		output, code := r.Exec(nil, r.Program("dona"), "--host", r.Operator.Hosts(), "--identity", r.Admin, "policy", "set", "db", "--primary", s.target)
+		fenced = code == 0 && !strings.Contains(output, "not fenced")
+		r.history.event("operator: --primary %s exits %d: %s", s.target, code, strings.Join(strings.Fields(output), " "))
+		if code == systest.ExitFailed { // a starved store times out
+			return errors.New(output)
+		}
+		return nil
+	})
 	end(fenced)
-	r.history.event("operator: --primary %s exits %d: %s", s.target, code, strings.Join(strings.Fields(output), " "))
 	connected := slices.DeleteFunc(slices.Clone(tcpCallers), func(name string) bool { return slices.Contains(cutOff, name) })
 	r.awaitWrites(s.target, connected...)
 	return fenced
