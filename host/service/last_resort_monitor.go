@@ -251,7 +251,8 @@ func (m *LastResortMonitor) prune(ctx context.Context, name string, s *monitored
 		ttl := silentTTL
 		// A silent endpoint that serves nothing must not keep its held replacement waiting for a day.
 		needed := s.degraded() != "" && !s.snapshot.withheld
-		if needed || slices.Contains(s.unserved, e.Endpoint.GetRegion()) {
+		noNodeLeft := rule.GetBalanced() && s.snapshot != nil && len(s.snapshot.endpoints) == 0
+		if needed || noNodeLeft || slices.Contains(s.unserved, e.Endpoint.GetRegion()) {
 			ttl = neededSilentTTL
 		}
 		return m.last.Sub(time.UnixMilli(e.ServedMs)) > ttl && m.last.Sub(m.since) >= reportGrace

@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/protobuf/types/known/structpb"
+
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
@@ -136,4 +138,27 @@ func TestOnlyAPlaintextPrimaryIsGivenUpWhenCallersKeepFailing(t *testing.T) {
 			w.expectPrimaries("=" + want)
 		})
 	}
+}
+
+func TestBalancedNodesStayWhileTheHostsReachNone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.monitor()
+		w.register(instance("a", "v1", "tcp"))
+		w.register(instance("b", "v1", "tcp"))
+		accept := func(context.Context, string, *structpb.Struct) error { return nil }
+		policy := &donav1.SetServicePolicyRequest{Service: "web", Strategy: "round_robin"}
+		must(t, w.plane.SetPolicy(service.WithAdmin(t.Context(), true), "admin", policy, accept, accept))
+		expect := func(want string) {
+			t.Helper()
+			if got := reachable(w.build(nil).Config); got != want {
+				t.Errorf("callers reach %q, want %q", got, want)
+			}
+		}
+		w.act("eject a")
+		expect("b")
+		w.end("b")
+		time.Sleep(time.Hour)
+		expect("a b")
+	})
 }

@@ -25,7 +25,7 @@ func isAdmin(ctx context.Context) bool {
 }
 
 // keepBalanced reduces one view of a balanced TCP service to the endpoints that its callers may use. Its
-// last resort has the silent ones, but no unhealthy ones, since a session would stay there.
+// last resort has the silent ones, but no unhealthy ones beside a healthy one, since a session would stay there.
 func keepBalanced(tx store.ReadTx, s *Snapshot) error {
 	c, rule := s.Config, s.connections.Tcp
 	record, err := policyRecord(tx, c.Service)
@@ -47,7 +47,13 @@ func keepBalanced(tx store.ReadTx, s *Snapshot) error {
 	}
 	silent := slices.DeleteFunc(state.Silent, func(e *statev1.SilentEndpoint) bool { return !usable(e.Endpoint, e.Replica) })
 	spare := slices.DeleteFunc(s.lastResortEndpoints(silent), func(e *donav1.LastResortEndpoint) bool {
-		return e.Cause != donav1.LastResortEndpoint_CAUSE_SILENT
+		at, registered := findEndpoint(s.stored, e.Endpoint.Id)
+		if !registered {
+			return false
+		}
+		// If no endpoint passes the probe, the fault may be the hosts'.
+		onlyEjected := len(s.endpoints) == 0 && s.stored[at].ejected
+		return !onlyEjected || !usable(e.Endpoint, s.stored[at].replica)
 	})
 	if len(spare) > 0 || plan.MayExclude(c.Plan) { // even an empty last resort permits what the plan excludes
 		c.LastResort = &donav1.LastResort{Endpoints: spare}

@@ -32,7 +32,7 @@ type placement struct {
 }
 
 // chooseAddresses completes --address and --app-address. Release the result when the command has exited.
-func (o *options) chooseAddresses(ctx context.Context, target string) (p placement, err error) {
+func (o *options) chooseAddresses(ctx context.Context, target, identityDir string) (p placement, err error) {
 	e := &o.Endpoint
 	host, port, err := net.SplitHostPort(e.Address)
 	if err != nil {
@@ -42,6 +42,9 @@ func (o *options) chooseAddresses(ctx context.Context, target string) (p placeme
 		p.derived = true
 		if host, p.guessed, err = ownIP(ctx, target); err != nil {
 			return p, err
+		}
+		if e.TCP {
+			host = rememberIP(identityDir, host, p.guessed)
 		}
 	}
 	key := target + " " + e.Service + " " + e.Variant

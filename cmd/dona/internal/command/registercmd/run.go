@@ -76,7 +76,8 @@ $DONA_RUN_FLAGS has the flags that apply unless the command line sets them.`,
 				return cliapp.Failf("REGISTER", "cannot prepare the container: %v", err)
 			}
 			o.Endpoint.Service = args[0]
-			place, err := o.chooseAddresses(cmd.Context(), target)
+			identityDir, _ := a.IdentityDir()
+			place, err := o.chooseAddresses(cmd.Context(), target, identityDir)
 			if err != nil {
 				return err
 			}
