@@ -64,6 +64,8 @@ var requiredFlags = map[string]string{
 	"artifact register": "--version 1 --digest sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef",
 	"release create":    "--artifact 1 --variant v2",
 	"deploy start":      "--release 1 --strategy recreate",
+	"share add":         "--consumer blog",
+	"share remove":      "--consumer blog",
 	"share set":         "--consumer *",
 	"token create":      "--role viewer",
 	"store adopt":       "--reason why",
