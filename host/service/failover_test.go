@@ -223,6 +223,26 @@ func TestAFormerPrimaryThatRestartsDoesNotTakeOver(t *testing.T) {
 	})
 }
 
+func TestAFormerPrimaryTakesOverInNoOrderOfEvents(t *testing.T) {
+	for name, steps := range map[string][]string{
+		"it starts while the primary is down": {"b=stopped", "a=primary"},
+		"the primary responds with an error":  {"a=primary", "b=replica"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFollowers(t, "", "a= b=", "a=primary b=replica", func(t *testing.T, w *followedWorld) {
+				must(t, w.followProbe("writable"))
+				w.become("", 5)
+				w.become("a=stopped b=primary", 10)
+				for _, step := range steps {
+					w.become(step, 30)
+				}
+				w.expectPrimaries("=b")
+				w.expectAlarm("may have stale data")
+			})
+		})
+	}
+}
+
 func TestALivenessProbeSelectsNoReplicaThatJoinsLater(t *testing.T) {
 	withFollowers(t, "", "a=", "a=primary b=replica", func(t *testing.T, w *followedWorld) {
 		must(t, w.followProbe("alive"))

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -100,4 +101,22 @@ func TestASecondSwitchStillWaitsForTheFirstPrimary(t *testing.T) {
 	must(t, w.switchTo("d", ""))
 	w.heartbeat(fenced("c", w.portRules().TCP.Primaries))
 	w.expectHandover(nil)
+}
+
+func TestASwitchThatAnEarlierReleaseHasUndoneIsNotReported(t *testing.T) {
+	w := newFencedWorld(t, "a", "b")
+	must(t, w.switchTo("b", ""))
+	w.update(func(tx store.Tx) error {
+		record, err := connections.Load(tx, "web")
+		if err != nil {
+			return err
+		}
+		for _, primary := range record.Tcp.Primaries {
+			primary.Id = "a"
+		}
+		return store.Save(tx, connections.Key("web"), record)
+	})
+	if last := w.lastSwitch(); last != nil {
+		t.Errorf("the last switch is %v", last)
+	}
 }

@@ -19,6 +19,9 @@ func (m *Manager) LastSwitch(tx store.ReadTx, service string) (*donav1.PrimarySw
 		return nil, err
 	}
 	handover := record.Handover
+	if isUndone(handover, record.Tcp) {
+		return nil, nil
+	}
 	last := &donav1.PrimarySwitch{Epoch: handover.Epoch, PendingPrimaries: handover.Successors}
 	var callers []callerledger.Follower
 	if slices.ContainsFunc(handover.Former, func(f *statev1.FormerPrimary) bool { return !f.Fenced }) {
@@ -54,6 +57,14 @@ func (m *Manager) LastSwitch(tx store.ReadTx, service string) (*donav1.PrimarySw
 		}
 	}
 	return last, nil
+}
+
+// isUndone reports whether a host of 0.10.0, which records no switch, has made a former primary one again.
+func isUndone(handover *statev1.Handover, rule *statev1.TcpRule) bool {
+	return slices.ContainsFunc(handover.Former, func(former *statev1.FormerPrimary) bool {
+		hadToStop := former.Fenced || former.Awaited
+		return hadToStop && hasPrimary(rule, idOf(former.Endpoint))
+	})
 }
 
 // describeUnfenced says why a former primary has not confirmed. e is nil unless it is registered.

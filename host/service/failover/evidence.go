@@ -19,7 +19,7 @@ const (
 	// steadyMs is the span of three checks. Meanwhile, the other endpoints have responded too.
 	steadyMs = 1_500
 	// rivalKeptMs is how long a rival stays one after it has left.
-	rivalKeptMs = 24 * 60 * 60 * 1_000
+	rivalKeptMs = 30 * 24 * 60 * 60 * 1_000
 )
 
 // unreached are the classes of the failures that may be the network's.
@@ -130,7 +130,7 @@ func (e evidence) markRivals(election connections.Election) {
 		return
 	}
 	primary := e.record.Endpoints[election.Primary]
-	primary.WasReplica, primary.Rival = false, false
+	primary.WasReplica, primary.Rival = false, true // once it is replaced, its data is stale
 	for _, id := range passing {
 		other := e.record.Endpoints[id]
 		overlap := primary.StartedMs > other.FirstMs && other.StartedMs > primary.FirstMs
@@ -146,13 +146,12 @@ func (e evidence) successor(election connections.Election) string {
 	if len(passing) != 1 || passing[0] == election.Primary {
 		return ""
 	}
-	if id := passing[0]; e.steady(id) && !e.withheld(election, id) {
+	if id := passing[0]; e.steady(id) && !e.withheld(id) {
 		return id
 	}
 	return ""
 }
 
-// withheld keeps a restart of the primary from sending its writes to a rival.
-func (e evidence) withheld(election connections.Election, id string) bool {
-	return e.record.Endpoints[id].Rival && !e.declines(election.Primary)
-}
+// withheld keeps a fault of the primary from sending its writes to a rival. A primary that fails the
+// probe need not have been demoted: it may be at its limit of connections.
+func (e evidence) withheld(id string) bool { return e.record.Endpoints[id].Rival }

@@ -34,8 +34,8 @@ func (e evidence) problem(election connections.Election) string {
 			where, primary, e.reason(primary))
 	case passing[0] == primary:
 		return ""
-	case e.withheld(election, passing[0]):
-		return fmt.Sprintf("only %s passes the probe%s, but it has also passed beside the primary and may have stale data; restart the primary, or run %s%[1]s",
+	case e.withheld(passing[0]):
+		return fmt.Sprintf("only %s passes the probe%s, but nobody was seen to promote it, so it may have stale data; repair the primary, or run %s%[1]s",
 			passing[0], where, command)
 	}
 	return fmt.Sprintf("only %s passes the probe%s, but it cannot become the primary; %s%[1]s shows why", passing[0], where, command)
