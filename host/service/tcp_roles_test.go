@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/service/connections"
+	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -190,4 +191,22 @@ func TestAReplacedPodWaitsForItsOwnLease(t *testing.T) {
 	w.expectPrimaries("=db-0")
 	lost.Reconnected = true
 	expectRefusal(t, w.tryRegister(lost, &statev1.Lease{}), refusal.Invalid, "in use by a running endpoint")
+}
+
+func TestAReplicaWithACopiedIDDoesNotBecomeThePrimary(t *testing.T) {
+	w := newWorld(t)
+	w.register(instance("a", "v1", "tcp"))
+	copied := replica("a")
+	copied.Address = "10.9.9.9:5432"
+	expectRefusal(t, w.tryRegister(copied, &statev1.Lease{Detached: true}), refusal.Invalid, "a replica requires its own ID")
+	w.update(func(tx store.Tx) error { return w.plane.Ended(tx, w.lease("a"), session.Expired) })
+	expectRefusal(t, w.tryRegister(copied, nil), refusal.Invalid, "a replica requires its own ID")
+
+	// A promoted replica keeps its flag, and may move.
+	w.register(replica("b"))
+	must(t, w.switchTo("b", ""))
+	w.update(func(tx store.Tx) error { return w.plane.Ended(tx, w.lease("b"), session.Expired) })
+	copied.EndpointId = "b"
+	must(t, w.tryRegister(copied, nil))
+	w.expectPrimaries("=b")
 }

@@ -15,7 +15,7 @@ import (
 
 // admitTCP makes a service a TCP service with its first such endpoint.
 func (c Editor) admitTCP(record *statev1.Connections, beat *donav1.EndpointHeartbeat, old *statev1.EndpointState, previous *statev1.Lease) error {
-	if err := checkOwnID(beat, old, previous); err != nil {
+	if err := cmp.Or(checkOwnID(beat, old, previous), c.checkReplicaID(record.Tcp, beat, old)); err != nil {
 		return err
 	}
 	changed := record.Tcp == nil

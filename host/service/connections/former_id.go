@@ -2,6 +2,7 @@ package connections
 
 import (
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/healthcheck/lastresort"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -22,6 +23,28 @@ func checkOwnID(beat *donav1.EndpointHeartbeat, old *statev1.EndpointState, prev
 		err.Kind = refusal.Precondition
 	}
 	return err
+}
+
+// checkReplicaID keeps a replica with a copied ID from taking the role of a primary that is cut off from
+// the hosts. A promoted replica that comes back at another address has had the flag before.
+func (c Editor) checkReplicaID(rule *statev1.TcpRule, beat *donav1.EndpointHeartbeat, old *statev1.EndpointState) error {
+	if !beat.Replica || !IsPrimary(rule, &donav1.Endpoint{Id: beat.EndpointId, Region: beat.Region}) {
+		return nil
+	}
+	holder, wasReplica := old.Endpoint, old.Replica
+	state, err := lastresort.Load(c.tx, c.service)
+	if err != nil {
+		return err
+	}
+	for _, silent := range state.Silent {
+		if holder == nil && silent.Endpoint.GetId() == beat.EndpointId {
+			holder, wasReplica = silent.Endpoint, silent.Replica
+		}
+	}
+	if holder == nil || wasReplica || holder.Address == beat.Address {
+		return nil
+	}
+	return refusal.Field("endpoint_id", "is that of the primary at %s, which may still be running: a replica requires its own ID", holder.Address)
 }
 
 // followFormerID moves the role of a primary to the new ID of the same server, and reports whether it did.

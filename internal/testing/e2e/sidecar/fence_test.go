@@ -163,3 +163,11 @@ func TestTheNewPrimaryWaitsForOneThatCannotConfirm(t *testing.T) {
 		t.Errorf("the new primary accepted a session after %s", waited)
 	}
 }
+
+func TestRemovingACallerNamesAPrimaryThatCannotKnow(t *testing.T) {
+	s := newSwitchover(t, true)
+	dropAll(s.firstLink)
+	s.firstLink.Disconnect()
+	s.AwaitOutput("dona status db 2>&1", "lost contact")
+	s.MustPrint(0, "may still admit callers by an earlier rule: first", "dona share remove db --consumer connected")
+}

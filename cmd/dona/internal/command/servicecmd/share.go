@@ -3,10 +3,12 @@ package servicecmd
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -132,11 +134,32 @@ func showSharing(a *cliapp.App, c *cliapp.Conn, service string) error {
 	if err != nil {
 		return err
 	}
+	warnSilentPorts(a, reply)
 	shared := reply.GetShared()
 	if shared == nil {
 		shared = &donav1.SharedService{Service: service}
 	}
 	return a.Print(shared, func() []string { return a.Style().Shared(reply) })
+}
+
+// warnSilentPorts names the mTLS ports that cannot have received a change of the rule.
+func warnSilentPorts(a *cliapp.App, status *donav1.StatusReply) {
+	var ids []string
+	for _, spare := range status.GetConfig().GetLastResort().GetEndpoints() {
+		if spare.GetCause() == donav1.LastResortEndpoint_CAUSE_SILENT && spare.GetEndpoint().GetMtls() {
+			ids = append(ids, spare.GetEndpoint().GetId())
+		}
+	}
+	for _, primary := range status.GetConnections().GetPrimaries() {
+		silent := primary.GetState() == donav1.Primary_STATE_SILENT || primary.GetState() == donav1.Primary_STATE_SILENT_SERVING
+		if silent && primary.GetEndpoint().GetMtls() {
+			ids = append(ids, primary.GetEndpointId())
+		}
+	}
+	if len(ids) > 0 {
+		slices.Sort(ids)
+		a.Warnf("these endpoints have lost contact with the hosts, and may still admit callers by an earlier rule: %s", render.Clean(strings.Join(slices.Compact(ids), ", ")))
+	}
 }
 
 func shareClearCommand(a *cliapp.App) *cobra.Command {
