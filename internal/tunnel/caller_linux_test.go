@@ -101,7 +101,7 @@ func TestABalancedConnectionPassesOverASilentEndpoint(t *testing.T) {
 }
 
 func TestOnlyAFormerPrimarysRefusalWaitsForTheSwitch(t *testing.T) {
-	fenced := refusal("old:1 is not the primary")
+	fenced := fenceRefusal{"old:1 is not the primary"}
 	for name, c := range map[string]struct {
 		cause             error
 		switchAt, endedAt time.Duration

@@ -3,11 +3,9 @@ package tunnel
 import (
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	"github.com/dodona-project/dodona/internal/client"
-	"github.com/dodona-project/dodona/internal/client/fence"
 	"github.com/dodona-project/dodona/internal/client/inflight"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 )
@@ -44,7 +42,7 @@ func (f *failover) next(ctx context.Context, failed *client.Pick, cause error) (
 		pick, err := f.service.Failover(ctx, decide.Request{Tried: f.tried}, failed.Decision)
 		return pick, err == nil
 	}
-	if reason, refused := errors.AsType[refusal](cause); refused && strings.Contains(string(reason), fence.NotPrimary) {
+	if _, isFenced := errors.AsType[fenceRefusal](cause); isFenced {
 		f.awaitSwitch(ctx, endpoint)
 	}
 	if !errors.Is(cause, errSwitched) && !isReplaced(f.service, endpoint) {

@@ -80,7 +80,7 @@ func (s *Server) serveStream(ctx context.Context, caller *stream, origin mtls.Or
 	ctx, leave, err := s.fence.Enter(ctx, admitted.Caller)
 	if err != nil {
 		s.warn("refused a session", "caller", admitted.Caller, "address", origin.Address, "reason", err)
-		_ = caller.send(frameRefuse, err.Error())
+		_ = caller.send(frameRefuse, codeNotPrimary+err.Error())
 		return false
 	}
 	defer leave()

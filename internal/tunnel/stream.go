@@ -14,6 +14,7 @@
 package tunnel
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -23,6 +24,9 @@ import (
 
 const (
 	protocolName = "dona-tcp/1"
+
+	// codeNotPrimary precedes the reason of a [fenceRefusal].
+	codeNotPrimary = "NOT_PRIMARY: "
 
 	connectTimeout = 5 * time.Second // for the dial, and again for the handshake and for a reply to open
 	callerIdle     = 5 * time.Minute
@@ -111,6 +115,9 @@ func (s *stream) expect(want frameType, timeout time.Duration) error {
 	if kind == frameNoApplication {
 		return fmt.Errorf("%w: %s", ErrNoApplication, reason)
 	}
+	if text, isFenced := bytes.CutPrefix(reason, []byte(codeNotPrimary)); isFenced {
+		return fenceRefusal{refusal(text)}
+	}
 	return refusal(reason)
 }
 
@@ -118,6 +125,11 @@ func (s *stream) expect(want frameType, timeout time.Duration) error {
 type refusal string
 
 func (r refusal) Error() string { return string(r) }
+
+// A fenceRefusal is from a server that is not a primary, so a switch may be on its way to the caller.
+type fenceRefusal struct{ refusal }
+
+func (r fenceRefusal) Unwrap() error { return r.refusal }
 
 func (s *stream) await() error {
 	for s.left == 0 {

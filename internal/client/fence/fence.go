@@ -22,9 +22,6 @@ const (
 	// promotionWait is how long an endpoint that is no primary holds a session before it refuses it,
 	// because a caller can learn of a switch first. Both waits together are below a caller's timeout.
 	promotionWait = time.Second
-
-	// NotPrimary is in the text of a refusal, by which a caller knows that a switch may be on its way.
-	NotPrimary = "is not the primary"
 )
 
 // A Fence has the role of one endpoint, and the sessions that depend on it. It is safe for concurrent use.
@@ -181,7 +178,7 @@ func (f *Fence) await(ctx context.Context, s *session) error {
 		case accepts:
 			return nil
 		case wait <= 0:
-			return fmt.Errorf("endpoint %s %s of %s; this caller may be cut off from the hosts, see dona status %[3]s", id, NotPrimary, f.service)
+			return fmt.Errorf("endpoint %s is not the primary of %s; this caller may be cut off from the hosts, see dona status %[2]s", id, f.service)
 		}
 		select {
 		case <-changed:

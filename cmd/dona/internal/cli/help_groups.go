@@ -55,7 +55,7 @@ var (
 	thresholdFlags   = helpGroup{"Rollback thresholds", "max-error max-latency max-latency-ratio latency-percentile compare-stable max-crashes hang-after"}
 	checkFlags       = helpGroup{"Additional checks", "query prometheus max min provider provider-config advisory analysis-file"}
 	checkTimingFlags = helpGroup{"Check timing and tolerance", "when query-interval query-timeout query-delay initial-delay skip-steps failure-limit after-promotion"}
-	sidecarFlags     = helpGroup{"mTLS and calls to other services", "mtls call tcp replica app-address own-mtls"}
+	sidecarFlags     = helpGroup{"mTLS and calls to other services", "mtls call tcp replica app-address own-mtls dead-peer-timeout"}
 	healthFlags      = helpGroup{"Health check", "health health-host health-interval health-timeout health-failures"}
 	shutdownFlags    = helpGroup{"Shutdown", "drain-timeout last-drain-timeout stop-signal stop-timeout"}
 	endpointFlags    = helpGroup{"Endpoint details", "region zone label capacity id release"}

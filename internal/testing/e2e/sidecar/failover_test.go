@@ -145,7 +145,8 @@ func followSentinel(t *testing.T, name string) {
 	_, local := s.caller("pay", "tcp:db", "")
 	write := func(note string, server string) func() error {
 		return func() error {
-			if reply := s.redis(local, "sadd orders "+note); s.redis(server, "sismember orders "+note) != "1" {
+			reply := s.redis(local, "sadd orders "+note)
+			if s.redis(server, "sismember orders "+note) != "1" {
 				return fmt.Errorf("%s lacks the row; the reply is %q", server, reply)
 			}
 			return nil

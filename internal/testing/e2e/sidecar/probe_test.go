@@ -65,7 +65,8 @@ func TestASwitchChecksAPromotedReplicaAfresh(t *testing.T) {
 	s.expect(s.redis(first, "replicaof "+asArguments(second)), "OK")
 	s.dona("policy set db --primary second")
 	systest.Eventually(s, func() error {
-		if reply := s.redis(local, "sadd orders after"); s.redis(second, "sismember orders after") != "1" {
+		reply := s.redis(local, "sadd orders after")
+		if s.redis(second, "sismember orders after") != "1" {
 			return fmt.Errorf("no row has arrived; the reply is %q", reply)
 		}
 		return nil
