@@ -14,7 +14,9 @@ var unsupported = map[string][]string{
 // accepted has the incompatible changes since the previous release, as apidiff prints them. Add
 // one only if the code in that release's user pages and examples still compiles. Empty the list
 // after a release.
-var accepted = map[string][]string{}
+var accepted = map[string][]string{
+	"proto/dona/v1": {"SharingClient.ChangeConsumers: added"},
+}
 
 func isUnsupported(module, path, name string) bool {
 	return slices.Contains(unsupported[strings.TrimPrefix(path, module+"/")], name)
