@@ -359,7 +359,7 @@ func (x ConfigSnapshot_Form) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ConfigSnapshot_Form.Descriptor instead.
 func (ConfigSnapshot_Form) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{9, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{11, 0}
 }
 
 type ConfigSnapshot_Section int32
@@ -414,7 +414,7 @@ func (x ConfigSnapshot_Section) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ConfigSnapshot_Section.Descriptor instead.
 func (ConfigSnapshot_Section) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{9, 1}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{11, 1}
 }
 
 type LastResortEndpoint_Cause int32
@@ -466,7 +466,7 @@ func (x LastResortEndpoint_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LastResortEndpoint_Cause.Descriptor instead.
 func (LastResortEndpoint_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{14, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{16, 0}
 }
 
 // 0 to 14 are the operators of TargetingRule.
@@ -570,7 +570,7 @@ func (x Condition_Operator) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Condition_Operator.Descriptor instead.
 func (Condition_Operator) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{24, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{26, 0}
 }
 
 type TargetingRule_Operator int32
@@ -655,7 +655,7 @@ func (x TargetingRule_Operator) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TargetingRule_Operator.Descriptor instead.
 func (TargetingRule_Operator) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{27, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29, 0}
 }
 
 type CallAccount_State int32
@@ -708,7 +708,7 @@ func (x CallAccount_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CallAccount_State.Descriptor instead.
 func (CallAccount_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{31, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33, 0}
 }
 
 type AuditEvent_Decision int32
@@ -757,7 +757,7 @@ func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AuditEvent_Decision.Descriptor instead.
 func (AuditEvent_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{45, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47, 0}
 }
 
 type AnalysisQuery_When int32
@@ -806,7 +806,7 @@ func (x AnalysisQuery_When) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AnalysisQuery_When.Descriptor instead.
 func (AnalysisQuery_When) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 0}
 }
 
 type ControlRolloutRequest_Action int32
@@ -883,7 +883,7 @@ func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlRolloutRequest_Action.Descriptor instead.
 func (ControlRolloutRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54, 0}
 }
 
 // Offer nothing for an unknown value.
@@ -942,7 +942,7 @@ func (x Alert_Remedy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Alert_Remedy.Descriptor instead.
 func (Alert_Remedy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55, 0}
 }
 
 type Alert_Kind int32
@@ -1036,7 +1036,7 @@ func (x Alert_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Alert_Kind.Descriptor instead.
 func (Alert_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 1}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55, 1}
 }
 
 // Treat an unknown value like CAUSE_OTHER. A deferred rollback or abort keeps its cause.
@@ -1110,7 +1110,7 @@ func (x RolloutStatus_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_Cause.Descriptor instead.
 func (RolloutStatus_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56, 0}
 }
 
 type RolloutStatus_State int32
@@ -1177,7 +1177,7 @@ func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_State.Descriptor instead.
 func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54, 1}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56, 1}
 }
 
 type ReleaseSummary_Level int32
@@ -1232,7 +1232,7 @@ func (x ReleaseSummary_Level) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReleaseSummary_Level.Descriptor instead.
 func (ReleaseSummary_Level) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57, 0}
 }
 
 // The comments name the ControlRolloutRequest that has the same effect as the command.
@@ -1300,7 +1300,7 @@ func (x ReleaseSummary_Action_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReleaseSummary_Action_Kind.Descriptor instead.
 func (ReleaseSummary_Action_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55, 1, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57, 1, 0}
 }
 
 type AfterPromotionStatus_State int32
@@ -1364,7 +1364,7 @@ func (x AfterPromotionStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AfterPromotionStatus_State.Descriptor instead.
 func (AfterPromotionStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59, 0}
 }
 
 // Treat an unknown value like CAUSE_OTHER.
@@ -1435,7 +1435,7 @@ func (x AnalysisResult_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AnalysisResult_Cause.Descriptor instead.
 func (AnalysisResult_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{58, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60, 0}
 }
 
 type StartDeploymentRequest_Strategy int32
@@ -1487,7 +1487,7 @@ func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StartDeploymentRequest_Strategy.Descriptor instead.
 func (StartDeploymentRequest_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{64, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{66, 0}
 }
 
 type Deployment_State int32
@@ -1545,7 +1545,7 @@ func (x Deployment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Deployment_State.Descriptor instead.
 func (Deployment_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{65, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{67, 0}
 }
 
 type Primary_State int32
@@ -1600,7 +1600,7 @@ func (x Primary_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Primary_State.Descriptor instead.
 func (Primary_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{76, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{78, 0}
 }
 
 type EndpointHealth_State int32
@@ -1652,7 +1652,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{82, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{84, 0}
 }
 
 type ShapeObservation_Result int32
@@ -1704,7 +1704,7 @@ func (x ShapeObservation_Result) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ShapeObservation_Result.Descriptor instead.
 func (ShapeObservation_Result) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{110, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{112, 0}
 }
 
 // Why a run has no results.
@@ -1766,7 +1766,7 @@ func (x TestRun_Problem) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TestRun_Problem.Descriptor instead.
 func (TestRun_Problem) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{112, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{114, 0}
 }
 
 type TestCase_Outcome int32
@@ -1818,7 +1818,7 @@ func (x TestCase_Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TestCase_Outcome.Descriptor instead.
 func (TestCase_Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{113, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{115, 0}
 }
 
 type Empty struct {
@@ -2249,6 +2249,114 @@ func (x *OwnCertificate) GetExpiresUnix() int64 {
 	return 0
 }
 
+// The primaries of a TCP service.
+type PrimaryAssignment struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Rises with every choice of a primary, also across a restore: it is at least the time of the
+	// choice, in Unix milliseconds. 0 = unknown.
+	Epoch uint64 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// By the callers' region. The key "" stands for the regions without an entry.
+	ByRegion      map[string]*AssignedPrimary `protobuf:"bytes,2,rep,name=by_region,json=byRegion,proto3" json:"by_region,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PrimaryAssignment) Reset() {
+	*x = PrimaryAssignment{}
+	mi := &file_dona_v1_control_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PrimaryAssignment) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PrimaryAssignment) ProtoMessage() {}
+
+func (x *PrimaryAssignment) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PrimaryAssignment.ProtoReflect.Descriptor instead.
+func (*PrimaryAssignment) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *PrimaryAssignment) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *PrimaryAssignment) GetByRegion() map[string]*AssignedPrimary {
+	if x != nil {
+		return x.ByRegion
+	}
+	return nil
+}
+
+type AssignedPrimary struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Region        string                 `protobuf:"bytes,2,opt,name=region,proto3" json:"region,omitempty"` // with another region, the same ID is another endpoint
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AssignedPrimary) Reset() {
+	*x = AssignedPrimary{}
+	mi := &file_dona_v1_control_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AssignedPrimary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AssignedPrimary) ProtoMessage() {}
+
+func (x *AssignedPrimary) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AssignedPrimary.ProtoReflect.Descriptor instead.
+func (*AssignedPrimary) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *AssignedPrimary) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *AssignedPrimary) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
 // The uncaught errors that an application has printed since it was started.
 type ErrorCounts struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2260,7 +2368,7 @@ type ErrorCounts struct {
 
 func (x *ErrorCounts) Reset() {
 	*x = ErrorCounts{}
-	mi := &file_dona_v1_control_proto_msgTypes[3]
+	mi := &file_dona_v1_control_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2272,7 +2380,7 @@ func (x *ErrorCounts) String() string {
 func (*ErrorCounts) ProtoMessage() {}
 
 func (x *ErrorCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[3]
+	mi := &file_dona_v1_control_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2285,7 +2393,7 @@ func (x *ErrorCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrorCounts.ProtoReflect.Descriptor instead.
 func (*ErrorCounts) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{3}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ErrorCounts) GetProcessId() uint64 {
@@ -2315,7 +2423,7 @@ type UncaughtError struct {
 
 func (x *UncaughtError) Reset() {
 	*x = UncaughtError{}
-	mi := &file_dona_v1_control_proto_msgTypes[4]
+	mi := &file_dona_v1_control_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2327,7 +2435,7 @@ func (x *UncaughtError) String() string {
 func (*UncaughtError) ProtoMessage() {}
 
 func (x *UncaughtError) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[4]
+	mi := &file_dona_v1_control_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2340,7 +2448,7 @@ func (x *UncaughtError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UncaughtError.ProtoReflect.Descriptor instead.
 func (*UncaughtError) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{4}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *UncaughtError) GetId() string {
@@ -2381,7 +2489,7 @@ type GetDrainStatusRequest struct {
 
 func (x *GetDrainStatusRequest) Reset() {
 	*x = GetDrainStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[5]
+	mi := &file_dona_v1_control_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2393,7 +2501,7 @@ func (x *GetDrainStatusRequest) String() string {
 func (*GetDrainStatusRequest) ProtoMessage() {}
 
 func (x *GetDrainStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[5]
+	mi := &file_dona_v1_control_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2406,7 +2514,7 @@ func (x *GetDrainStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDrainStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetDrainStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{5}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetDrainStatusRequest) GetService() string {
@@ -2437,7 +2545,7 @@ type DrainStatus struct {
 
 func (x *DrainStatus) Reset() {
 	*x = DrainStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[6]
+	mi := &file_dona_v1_control_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2449,7 +2557,7 @@ func (x *DrainStatus) String() string {
 func (*DrainStatus) ProtoMessage() {}
 
 func (x *DrainStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[6]
+	mi := &file_dona_v1_control_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2462,7 +2570,7 @@ func (x *DrainStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainStatus.ProtoReflect.Descriptor instead.
 func (*DrainStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{6}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DrainStatus) GetWithdrawn() bool {
@@ -2503,7 +2611,7 @@ type RegisterAck struct {
 
 func (x *RegisterAck) Reset() {
 	*x = RegisterAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[7]
+	mi := &file_dona_v1_control_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2515,7 +2623,7 @@ func (x *RegisterAck) String() string {
 func (*RegisterAck) ProtoMessage() {}
 
 func (x *RegisterAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[7]
+	mi := &file_dona_v1_control_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2528,7 +2636,7 @@ func (x *RegisterAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAck.ProtoReflect.Descriptor instead.
 func (*RegisterAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{7}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RegisterAck) GetLeaseId() string {
@@ -2566,7 +2674,7 @@ type WatchConfigRequest struct {
 
 func (x *WatchConfigRequest) Reset() {
 	*x = WatchConfigRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[8]
+	mi := &file_dona_v1_control_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2578,7 +2686,7 @@ func (x *WatchConfigRequest) String() string {
 func (*WatchConfigRequest) ProtoMessage() {}
 
 func (x *WatchConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[8]
+	mi := &file_dona_v1_control_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2591,7 +2699,7 @@ func (x *WatchConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchConfigRequest.ProtoReflect.Descriptor instead.
 func (*WatchConfigRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{8}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *WatchConfigRequest) GetService() string {
@@ -2723,7 +2831,7 @@ type ConfigSnapshot struct {
 
 func (x *ConfigSnapshot) Reset() {
 	*x = ConfigSnapshot{}
-	mi := &file_dona_v1_control_proto_msgTypes[9]
+	mi := &file_dona_v1_control_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2735,7 +2843,7 @@ func (x *ConfigSnapshot) String() string {
 func (*ConfigSnapshot) ProtoMessage() {}
 
 func (x *ConfigSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[9]
+	mi := &file_dona_v1_control_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2748,7 +2856,7 @@ func (x *ConfigSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigSnapshot.ProtoReflect.Descriptor instead.
 func (*ConfigSnapshot) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{9}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ConfigSnapshot) GetService() string {
@@ -2931,7 +3039,7 @@ type ConnectionRules struct {
 
 func (x *ConnectionRules) Reset() {
 	*x = ConnectionRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[10]
+	mi := &file_dona_v1_control_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2943,7 +3051,7 @@ func (x *ConnectionRules) String() string {
 func (*ConnectionRules) ProtoMessage() {}
 
 func (x *ConnectionRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[10]
+	mi := &file_dona_v1_control_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2956,7 +3064,7 @@ func (x *ConnectionRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectionRules.ProtoReflect.Descriptor instead.
 func (*ConnectionRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{10}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ConnectionRules) GetMtlsRequired() bool {
@@ -3020,7 +3128,7 @@ type Boundaries struct {
 
 func (x *Boundaries) Reset() {
 	*x = Boundaries{}
-	mi := &file_dona_v1_control_proto_msgTypes[11]
+	mi := &file_dona_v1_control_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3032,7 +3140,7 @@ func (x *Boundaries) String() string {
 func (*Boundaries) ProtoMessage() {}
 
 func (x *Boundaries) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[11]
+	mi := &file_dona_v1_control_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3045,7 +3153,7 @@ func (x *Boundaries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Boundaries.ProtoReflect.Descriptor instead.
 func (*Boundaries) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{11}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Boundaries) GetCaller() string {
@@ -3087,7 +3195,7 @@ type PreviewTarget struct {
 
 func (x *PreviewTarget) Reset() {
 	*x = PreviewTarget{}
-	mi := &file_dona_v1_control_proto_msgTypes[12]
+	mi := &file_dona_v1_control_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3099,7 +3207,7 @@ func (x *PreviewTarget) String() string {
 func (*PreviewTarget) ProtoMessage() {}
 
 func (x *PreviewTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[12]
+	mi := &file_dona_v1_control_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3112,7 +3220,7 @@ func (x *PreviewTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewTarget.ProtoReflect.Descriptor instead.
 func (*PreviewTarget) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{12}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PreviewTarget) GetRolloutId() string {
@@ -3148,7 +3256,7 @@ type LastResort struct {
 
 func (x *LastResort) Reset() {
 	*x = LastResort{}
-	mi := &file_dona_v1_control_proto_msgTypes[13]
+	mi := &file_dona_v1_control_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3160,7 +3268,7 @@ func (x *LastResort) String() string {
 func (*LastResort) ProtoMessage() {}
 
 func (x *LastResort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[13]
+	mi := &file_dona_v1_control_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3173,7 +3281,7 @@ func (x *LastResort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastResort.ProtoReflect.Descriptor instead.
 func (*LastResort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{13}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LastResort) GetVariants() []string {
@@ -3222,7 +3330,7 @@ type LastResortEndpoint struct {
 
 func (x *LastResortEndpoint) Reset() {
 	*x = LastResortEndpoint{}
-	mi := &file_dona_v1_control_proto_msgTypes[14]
+	mi := &file_dona_v1_control_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3234,7 +3342,7 @@ func (x *LastResortEndpoint) String() string {
 func (*LastResortEndpoint) ProtoMessage() {}
 
 func (x *LastResortEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[14]
+	mi := &file_dona_v1_control_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3247,7 +3355,7 @@ func (x *LastResortEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastResortEndpoint.ProtoReflect.Descriptor instead.
 func (*LastResortEndpoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{14}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LastResortEndpoint) GetEndpoint() *Endpoint {
@@ -3289,7 +3397,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_dona_v1_control_proto_msgTypes[15]
+	mi := &file_dona_v1_control_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3301,7 +3409,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[15]
+	mi := &file_dona_v1_control_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3314,7 +3422,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{15}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Endpoint) GetId() string {
@@ -3395,7 +3503,7 @@ type VariantWeight struct {
 
 func (x *VariantWeight) Reset() {
 	*x = VariantWeight{}
-	mi := &file_dona_v1_control_proto_msgTypes[16]
+	mi := &file_dona_v1_control_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3407,7 +3515,7 @@ func (x *VariantWeight) String() string {
 func (*VariantWeight) ProtoMessage() {}
 
 func (x *VariantWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[16]
+	mi := &file_dona_v1_control_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3420,7 +3528,7 @@ func (x *VariantWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantWeight.ProtoReflect.Descriptor instead.
 func (*VariantWeight) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{16}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *VariantWeight) GetVariant() string {
@@ -3505,7 +3613,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_dona_v1_control_proto_msgTypes[17]
+	mi := &file_dona_v1_control_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3517,7 +3625,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[17]
+	mi := &file_dona_v1_control_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3530,7 +3638,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{17}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Route) GetName() string {
@@ -3567,7 +3675,7 @@ type SetWeightsRequest struct {
 
 func (x *SetWeightsRequest) Reset() {
 	*x = SetWeightsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[18]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3579,7 +3687,7 @@ func (x *SetWeightsRequest) String() string {
 func (*SetWeightsRequest) ProtoMessage() {}
 
 func (x *SetWeightsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[18]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3592,7 +3700,7 @@ func (x *SetWeightsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetWeightsRequest.ProtoReflect.Descriptor instead.
 func (*SetWeightsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{18}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SetWeightsRequest) GetService() string {
@@ -3640,7 +3748,7 @@ type VariantShare struct {
 
 func (x *VariantShare) Reset() {
 	*x = VariantShare{}
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3652,7 +3760,7 @@ func (x *VariantShare) String() string {
 func (*VariantShare) ProtoMessage() {}
 
 func (x *VariantShare) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3665,7 +3773,7 @@ func (x *VariantShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantShare.ProtoReflect.Descriptor instead.
 func (*VariantShare) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *VariantShare) GetVariant() string {
@@ -3696,7 +3804,7 @@ type TrafficSplit struct {
 
 func (x *TrafficSplit) Reset() {
 	*x = TrafficSplit{}
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3708,7 +3816,7 @@ func (x *TrafficSplit) String() string {
 func (*TrafficSplit) ProtoMessage() {}
 
 func (x *TrafficSplit) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3721,7 +3829,7 @@ func (x *TrafficSplit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficSplit.ProtoReflect.Descriptor instead.
 func (*TrafficSplit) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *TrafficSplit) GetShares() []*VariantShare {
@@ -3750,7 +3858,7 @@ type ResidencyPolicy struct {
 
 func (x *ResidencyPolicy) Reset() {
 	*x = ResidencyPolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3762,7 +3870,7 @@ func (x *ResidencyPolicy) String() string {
 func (*ResidencyPolicy) ProtoMessage() {}
 
 func (x *ResidencyPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3775,7 +3883,7 @@ func (x *ResidencyPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResidencyPolicy.ProtoReflect.Descriptor instead.
 func (*ResidencyPolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ResidencyPolicy) GetAllowedRegions() []string {
@@ -3820,7 +3928,7 @@ type FlagRule struct {
 
 func (x *FlagRule) Reset() {
 	*x = FlagRule{}
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3832,7 +3940,7 @@ func (x *FlagRule) String() string {
 func (*FlagRule) ProtoMessage() {}
 
 func (x *FlagRule) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3845,7 +3953,7 @@ func (x *FlagRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagRule.ProtoReflect.Descriptor instead.
 func (*FlagRule) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *FlagRule) GetFlag() string {
@@ -3956,7 +4064,7 @@ type FlagValue struct {
 
 func (x *FlagValue) Reset() {
 	*x = FlagValue{}
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3968,7 +4076,7 @@ func (x *FlagValue) String() string {
 func (*FlagValue) ProtoMessage() {}
 
 func (x *FlagValue) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3981,7 +4089,7 @@ func (x *FlagValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagValue.ProtoReflect.Descriptor instead.
 func (*FlagValue) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *FlagValue) GetVariant() string {
@@ -4019,7 +4127,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4031,7 +4139,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4044,7 +4152,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Condition) GetSubject() isCondition_Subject {
@@ -4165,7 +4273,7 @@ type Bucketing struct {
 
 func (x *Bucketing) Reset() {
 	*x = Bucketing{}
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4177,7 +4285,7 @@ func (x *Bucketing) String() string {
 func (*Bucketing) ProtoMessage() {}
 
 func (x *Bucketing) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4190,7 +4298,7 @@ func (x *Bucketing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucketing.ProtoReflect.Descriptor instead.
 func (*Bucketing) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Bucketing) GetAttribute() string {
@@ -4224,7 +4332,7 @@ type SplitShare struct {
 
 func (x *SplitShare) Reset() {
 	*x = SplitShare{}
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4236,7 +4344,7 @@ func (x *SplitShare) String() string {
 func (*SplitShare) ProtoMessage() {}
 
 func (x *SplitShare) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4249,7 +4357,7 @@ func (x *SplitShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitShare.ProtoReflect.Descriptor instead.
 func (*SplitShare) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SplitShare) GetVariant() string {
@@ -4285,7 +4393,7 @@ type TargetingRule struct {
 
 func (x *TargetingRule) Reset() {
 	*x = TargetingRule{}
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4297,7 +4405,7 @@ func (x *TargetingRule) String() string {
 func (*TargetingRule) ProtoMessage() {}
 
 func (x *TargetingRule) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4310,7 +4418,7 @@ func (x *TargetingRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetingRule.ProtoReflect.Descriptor instead.
 func (*TargetingRule) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TargetingRule) GetAttribute() string {
@@ -4378,7 +4486,7 @@ type SetFlagRequest struct {
 
 func (x *SetFlagRequest) Reset() {
 	*x = SetFlagRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4390,7 +4498,7 @@ func (x *SetFlagRequest) String() string {
 func (*SetFlagRequest) ProtoMessage() {}
 
 func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4403,7 +4511,7 @@ func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetFlagRequest.ProtoReflect.Descriptor instead.
 func (*SetFlagRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *SetFlagRequest) GetRule() *FlagRule {
@@ -4462,7 +4570,7 @@ type FlagInfo struct {
 
 func (x *FlagInfo) Reset() {
 	*x = FlagInfo{}
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4474,7 +4582,7 @@ func (x *FlagInfo) String() string {
 func (*FlagInfo) ProtoMessage() {}
 
 func (x *FlagInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4487,7 +4595,7 @@ func (x *FlagInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagInfo.ProtoReflect.Descriptor instead.
 func (*FlagInfo) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *FlagInfo) GetDescription() string {
@@ -4542,7 +4650,7 @@ type StatsBatch struct {
 
 func (x *StatsBatch) Reset() {
 	*x = StatsBatch{}
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4554,7 +4662,7 @@ func (x *StatsBatch) String() string {
 func (*StatsBatch) ProtoMessage() {}
 
 func (x *StatsBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4567,7 +4675,7 @@ func (x *StatsBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatsBatch.ProtoReflect.Descriptor instead.
 func (*StatsBatch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *StatsBatch) GetCalls() []*CallOutcome {
@@ -4726,7 +4834,7 @@ type CallAccount struct {
 
 func (x *CallAccount) Reset() {
 	*x = CallAccount{}
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4738,7 +4846,7 @@ func (x *CallAccount) String() string {
 func (*CallAccount) ProtoMessage() {}
 
 func (x *CallAccount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4751,7 +4859,7 @@ func (x *CallAccount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallAccount.ProtoReflect.Descriptor instead.
 func (*CallAccount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CallAccount) GetCalls() uint64 {
@@ -4854,7 +4962,7 @@ type RouteWatch struct {
 
 func (x *RouteWatch) Reset() {
 	*x = RouteWatch{}
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4866,7 +4974,7 @@ func (x *RouteWatch) String() string {
 func (*RouteWatch) ProtoMessage() {}
 
 func (x *RouteWatch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4879,7 +4987,7 @@ func (x *RouteWatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteWatch.ProtoReflect.Descriptor instead.
 func (*RouteWatch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RouteWatch) GetTests() []*RouteTest {
@@ -4936,7 +5044,7 @@ type RouteTest struct {
 
 func (x *RouteTest) Reset() {
 	*x = RouteTest{}
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4948,7 +5056,7 @@ func (x *RouteTest) String() string {
 func (*RouteTest) ProtoMessage() {}
 
 func (x *RouteTest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4961,7 +5069,7 @@ func (x *RouteTest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteTest.ProtoReflect.Descriptor instead.
 func (*RouteTest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RouteTest) GetVariant() string {
@@ -5050,7 +5158,7 @@ type RehearsalSettings struct {
 
 func (x *RehearsalSettings) Reset() {
 	*x = RehearsalSettings{}
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5062,7 +5170,7 @@ func (x *RehearsalSettings) String() string {
 func (*RehearsalSettings) ProtoMessage() {}
 
 func (x *RehearsalSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5075,7 +5183,7 @@ func (x *RehearsalSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RehearsalSettings.ProtoReflect.Descriptor instead.
 func (*RehearsalSettings) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RehearsalSettings) GetExclude() []string {
@@ -5126,7 +5234,7 @@ type BakeSettings struct {
 
 func (x *BakeSettings) Reset() {
 	*x = BakeSettings{}
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5138,7 +5246,7 @@ func (x *BakeSettings) String() string {
 func (*BakeSettings) ProtoMessage() {}
 
 func (x *BakeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5151,7 +5259,7 @@ func (x *BakeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeSettings.ProtoReflect.Descriptor instead.
 func (*BakeSettings) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *BakeSettings) GetVariant() string {
@@ -5198,7 +5306,7 @@ type RehearsalReport struct {
 
 func (x *RehearsalReport) Reset() {
 	*x = RehearsalReport{}
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5210,7 +5318,7 @@ func (x *RehearsalReport) String() string {
 func (*RehearsalReport) ProtoMessage() {}
 
 func (x *RehearsalReport) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5223,7 +5331,7 @@ func (x *RehearsalReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RehearsalReport.ProtoReflect.Descriptor instead.
 func (*RehearsalReport) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RehearsalReport) GetService() string {
@@ -5292,7 +5400,7 @@ type Page struct {
 
 func (x *Page) Reset() {
 	*x = Page{}
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5304,7 +5412,7 @@ func (x *Page) String() string {
 func (*Page) ProtoMessage() {}
 
 func (x *Page) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5317,7 +5425,7 @@ func (x *Page) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Page.ProtoReflect.Descriptor instead.
 func (*Page) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Page) GetUrl() string {
@@ -5378,7 +5486,7 @@ type RouteOpinions struct {
 
 func (x *RouteOpinions) Reset() {
 	*x = RouteOpinions{}
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5390,7 +5498,7 @@ func (x *RouteOpinions) String() string {
 func (*RouteOpinions) ProtoMessage() {}
 
 func (x *RouteOpinions) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5403,7 +5511,7 @@ func (x *RouteOpinions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteOpinions.ProtoReflect.Descriptor instead.
 func (*RouteOpinions) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RouteOpinions) GetRoute() string {
@@ -5468,7 +5576,7 @@ type RoutingProblems struct {
 
 func (x *RoutingProblems) Reset() {
 	*x = RoutingProblems{}
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5480,7 +5588,7 @@ func (x *RoutingProblems) String() string {
 func (*RoutingProblems) ProtoMessage() {}
 
 func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5493,7 +5601,7 @@ func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoutingProblems.ProtoReflect.Descriptor instead.
 func (*RoutingProblems) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RoutingProblems) GetService() string {
@@ -5536,7 +5644,7 @@ type CertificateProblem struct {
 
 func (x *CertificateProblem) Reset() {
 	*x = CertificateProblem{}
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5548,7 +5656,7 @@ func (x *CertificateProblem) String() string {
 func (*CertificateProblem) ProtoMessage() {}
 
 func (x *CertificateProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5561,7 +5669,7 @@ func (x *CertificateProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateProblem.ProtoReflect.Descriptor instead.
 func (*CertificateProblem) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CertificateProblem) GetDomain() string {
@@ -5601,7 +5709,7 @@ type FlagUse struct {
 
 func (x *FlagUse) Reset() {
 	*x = FlagUse{}
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5613,7 +5721,7 @@ func (x *FlagUse) String() string {
 func (*FlagUse) ProtoMessage() {}
 
 func (x *FlagUse) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5626,7 +5734,7 @@ func (x *FlagUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagUse.ProtoReflect.Descriptor instead.
 func (*FlagUse) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *FlagUse) GetService() string {
@@ -5687,7 +5795,7 @@ type OpenCalls struct {
 
 func (x *OpenCalls) Reset() {
 	*x = OpenCalls{}
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5699,7 +5807,7 @@ func (x *OpenCalls) String() string {
 func (*OpenCalls) ProtoMessage() {}
 
 func (x *OpenCalls) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5712,7 +5820,7 @@ func (x *OpenCalls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenCalls.ProtoReflect.Descriptor instead.
 func (*OpenCalls) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *OpenCalls) GetService() string {
@@ -5819,7 +5927,7 @@ type CallOutcome struct {
 
 func (x *CallOutcome) Reset() {
 	*x = CallOutcome{}
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5831,7 +5939,7 @@ func (x *CallOutcome) String() string {
 func (*CallOutcome) ProtoMessage() {}
 
 func (x *CallOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5844,7 +5952,7 @@ func (x *CallOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
 func (*CallOutcome) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *CallOutcome) GetService() string {
@@ -5983,7 +6091,7 @@ type Exposure struct {
 
 func (x *Exposure) Reset() {
 	*x = Exposure{}
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5995,7 +6103,7 @@ func (x *Exposure) String() string {
 func (*Exposure) ProtoMessage() {}
 
 func (x *Exposure) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6008,7 +6116,7 @@ func (x *Exposure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exposure.ProtoReflect.Descriptor instead.
 func (*Exposure) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Exposure) GetFlag() string {
@@ -6086,7 +6194,7 @@ type AuditEvent struct {
 
 func (x *AuditEvent) Reset() {
 	*x = AuditEvent{}
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6098,7 +6206,7 @@ func (x *AuditEvent) String() string {
 func (*AuditEvent) ProtoMessage() {}
 
 func (x *AuditEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6111,7 +6219,7 @@ func (x *AuditEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvent.ProtoReflect.Descriptor instead.
 func (*AuditEvent) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *AuditEvent) GetService() string {
@@ -6196,7 +6304,7 @@ type AppliedConfig struct {
 
 func (x *AppliedConfig) Reset() {
 	*x = AppliedConfig{}
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6208,7 +6316,7 @@ func (x *AppliedConfig) String() string {
 func (*AppliedConfig) ProtoMessage() {}
 
 func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6221,7 +6329,7 @@ func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedConfig.ProtoReflect.Descriptor instead.
 func (*AppliedConfig) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *AppliedConfig) GetService() string {
@@ -6271,7 +6379,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6283,7 +6391,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6296,7 +6404,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ReportAck) GetAcceptedSequence() uint64 {
@@ -6413,7 +6521,7 @@ type StartRolloutRequest struct {
 
 func (x *StartRolloutRequest) Reset() {
 	*x = StartRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6425,7 +6533,7 @@ func (x *StartRolloutRequest) String() string {
 func (*StartRolloutRequest) ProtoMessage() {}
 
 func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6438,7 +6546,7 @@ func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRolloutRequest.ProtoReflect.Descriptor instead.
 func (*StartRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *StartRolloutRequest) GetService() string {
@@ -6748,7 +6856,7 @@ type ExploreLogin struct {
 
 func (x *ExploreLogin) Reset() {
 	*x = ExploreLogin{}
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6760,7 +6868,7 @@ func (x *ExploreLogin) String() string {
 func (*ExploreLogin) ProtoMessage() {}
 
 func (x *ExploreLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6773,7 +6881,7 @@ func (x *ExploreLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExploreLogin.ProtoReflect.Descriptor instead.
 func (*ExploreLogin) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ExploreLogin) GetPage() string {
@@ -6808,7 +6916,7 @@ type RolloutStep struct {
 
 func (x *RolloutStep) Reset() {
 	*x = RolloutStep{}
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6820,7 +6928,7 @@ func (x *RolloutStep) String() string {
 func (*RolloutStep) ProtoMessage() {}
 
 func (x *RolloutStep) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6833,7 +6941,7 @@ func (x *RolloutStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStep.ProtoReflect.Descriptor instead.
 func (*RolloutStep) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RolloutStep) GetBasisPoints() uint32 {
@@ -6887,7 +6995,7 @@ type AnalysisQuery struct {
 
 func (x *AnalysisQuery) Reset() {
 	*x = AnalysisQuery{}
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6899,7 +7007,7 @@ func (x *AnalysisQuery) String() string {
 func (*AnalysisQuery) ProtoMessage() {}
 
 func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6912,7 +7020,7 @@ func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisQuery.ProtoReflect.Descriptor instead.
 func (*AnalysisQuery) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *AnalysisQuery) GetName() string {
@@ -7056,7 +7164,7 @@ type ControlRolloutRequest struct {
 
 func (x *ControlRolloutRequest) Reset() {
 	*x = ControlRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7068,7 +7176,7 @@ func (x *ControlRolloutRequest) String() string {
 func (*ControlRolloutRequest) ProtoMessage() {}
 
 func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7081,7 +7189,7 @@ func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ControlRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ControlRolloutRequest) GetService() string {
@@ -7154,7 +7262,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7166,7 +7274,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7179,7 +7287,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Alert) GetKind() Alert_Kind {
@@ -7307,7 +7415,7 @@ type RolloutStatus struct {
 
 func (x *RolloutStatus) Reset() {
 	*x = RolloutStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7319,7 +7427,7 @@ func (x *RolloutStatus) String() string {
 func (*RolloutStatus) ProtoMessage() {}
 
 func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7332,7 +7440,7 @@ func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStatus.ProtoReflect.Descriptor instead.
 func (*RolloutStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RolloutStatus) GetService() string {
@@ -7645,7 +7753,7 @@ type ReleaseSummary struct {
 
 func (x *ReleaseSummary) Reset() {
 	*x = ReleaseSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7657,7 +7765,7 @@ func (x *ReleaseSummary) String() string {
 func (*ReleaseSummary) ProtoMessage() {}
 
 func (x *ReleaseSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7670,7 +7778,7 @@ func (x *ReleaseSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseSummary.ProtoReflect.Descriptor instead.
 func (*ReleaseSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ReleaseSummary) GetLevel() ReleaseSummary_Level {
@@ -7771,7 +7879,7 @@ type BakeStatus struct {
 
 func (x *BakeStatus) Reset() {
 	*x = BakeStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7783,7 +7891,7 @@ func (x *BakeStatus) String() string {
 func (*BakeStatus) ProtoMessage() {}
 
 func (x *BakeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7796,7 +7904,7 @@ func (x *BakeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeStatus.ProtoReflect.Descriptor instead.
 func (*BakeStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *BakeStatus) GetVariant() string {
@@ -7848,7 +7956,7 @@ type AfterPromotionStatus struct {
 
 func (x *AfterPromotionStatus) Reset() {
 	*x = AfterPromotionStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7860,7 +7968,7 @@ func (x *AfterPromotionStatus) String() string {
 func (*AfterPromotionStatus) ProtoMessage() {}
 
 func (x *AfterPromotionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7873,7 +7981,7 @@ func (x *AfterPromotionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AfterPromotionStatus.ProtoReflect.Descriptor instead.
 func (*AfterPromotionStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *AfterPromotionStatus) GetVariant() string {
@@ -7926,7 +8034,7 @@ type AnalysisResult struct {
 
 func (x *AnalysisResult) Reset() {
 	*x = AnalysisResult{}
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7938,7 +8046,7 @@ func (x *AnalysisResult) String() string {
 func (*AnalysisResult) ProtoMessage() {}
 
 func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7951,7 +8059,7 @@ func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisResult.ProtoReflect.Descriptor instead.
 func (*AnalysisResult) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *AnalysisResult) GetName() string {
@@ -8069,7 +8177,7 @@ type VariantStats struct {
 
 func (x *VariantStats) Reset() {
 	*x = VariantStats{}
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8081,7 +8189,7 @@ func (x *VariantStats) String() string {
 func (*VariantStats) ProtoMessage() {}
 
 func (x *VariantStats) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8094,7 +8202,7 @@ func (x *VariantStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantStats.ProtoReflect.Descriptor instead.
 func (*VariantStats) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *VariantStats) GetVariant() string {
@@ -8173,7 +8281,7 @@ type RegisterArtifactRequest struct {
 
 func (x *RegisterArtifactRequest) Reset() {
 	*x = RegisterArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8185,7 +8293,7 @@ func (x *RegisterArtifactRequest) String() string {
 func (*RegisterArtifactRequest) ProtoMessage() {}
 
 func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8198,7 +8306,7 @@ func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterArtifactRequest.ProtoReflect.Descriptor instead.
 func (*RegisterArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RegisterArtifactRequest) GetService() string {
@@ -8251,7 +8359,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8263,7 +8371,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8276,7 +8384,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Artifact) GetService() string {
@@ -8340,7 +8448,7 @@ type CreateReleaseRequest struct {
 
 func (x *CreateReleaseRequest) Reset() {
 	*x = CreateReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8352,7 +8460,7 @@ func (x *CreateReleaseRequest) String() string {
 func (*CreateReleaseRequest) ProtoMessage() {}
 
 func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8365,7 +8473,7 @@ func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CreateReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *CreateReleaseRequest) GetService() string {
@@ -8411,7 +8519,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8423,7 +8531,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8436,7 +8544,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Release) GetService() string {
@@ -8508,7 +8616,7 @@ type StartDeploymentRequest struct {
 
 func (x *StartDeploymentRequest) Reset() {
 	*x = StartDeploymentRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8520,7 +8628,7 @@ func (x *StartDeploymentRequest) String() string {
 func (*StartDeploymentRequest) ProtoMessage() {}
 
 func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8533,7 +8641,7 @@ func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*StartDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *StartDeploymentRequest) GetReleaseId() string {
@@ -8609,7 +8717,7 @@ type Deployment struct {
 
 func (x *Deployment) Reset() {
 	*x = Deployment{}
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8621,7 +8729,7 @@ func (x *Deployment) String() string {
 func (*Deployment) ProtoMessage() {}
 
 func (x *Deployment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8634,7 +8742,7 @@ func (x *Deployment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
 func (*Deployment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Deployment) GetId() string {
@@ -8713,7 +8821,7 @@ type SetIngressRequest struct {
 
 func (x *SetIngressRequest) Reset() {
 	*x = SetIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8725,7 +8833,7 @@ func (x *SetIngressRequest) String() string {
 func (*SetIngressRequest) ProtoMessage() {}
 
 func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8738,7 +8846,7 @@ func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIngressRequest.ProtoReflect.Descriptor instead.
 func (*SetIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *SetIngressRequest) GetService() string {
@@ -8789,7 +8897,7 @@ type SetSharedServiceRequest struct {
 
 func (x *SetSharedServiceRequest) Reset() {
 	*x = SetSharedServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8801,7 +8909,7 @@ func (x *SetSharedServiceRequest) String() string {
 func (*SetSharedServiceRequest) ProtoMessage() {}
 
 func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8814,7 +8922,7 @@ func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSharedServiceRequest.ProtoReflect.Descriptor instead.
 func (*SetSharedServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *SetSharedServiceRequest) GetService() string {
@@ -8888,7 +8996,7 @@ type SetServicePolicyRequest struct {
 
 func (x *SetServicePolicyRequest) Reset() {
 	*x = SetServicePolicyRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8900,7 +9008,7 @@ func (x *SetServicePolicyRequest) String() string {
 func (*SetServicePolicyRequest) ProtoMessage() {}
 
 func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8913,7 +9021,7 @@ func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetServicePolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetServicePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *SetServicePolicyRequest) GetService() string {
@@ -9051,7 +9159,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9063,7 +9171,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9076,7 +9184,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *GetStatusRequest) GetService() string {
@@ -9115,7 +9223,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9127,7 +9235,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9140,7 +9248,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *StatusReply) GetConfig() *ConfigSnapshot {
@@ -9306,7 +9414,7 @@ type ConnectionStatus struct {
 
 func (x *ConnectionStatus) Reset() {
 	*x = ConnectionStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9318,7 +9426,7 @@ func (x *ConnectionStatus) String() string {
 func (*ConnectionStatus) ProtoMessage() {}
 
 func (x *ConnectionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9331,7 +9439,7 @@ func (x *ConnectionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectionStatus.ProtoReflect.Descriptor instead.
 func (*ConnectionStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ConnectionStatus) GetPlaintextAccepted() bool {
@@ -9430,7 +9538,7 @@ type PrimaryCheck struct {
 
 func (x *PrimaryCheck) Reset() {
 	*x = PrimaryCheck{}
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9442,7 +9550,7 @@ func (x *PrimaryCheck) String() string {
 func (*PrimaryCheck) ProtoMessage() {}
 
 func (x *PrimaryCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9455,7 +9563,7 @@ func (x *PrimaryCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrimaryCheck.ProtoReflect.Descriptor instead.
 func (*PrimaryCheck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *PrimaryCheck) GetEndpointId() string {
@@ -9497,7 +9605,7 @@ type PrimarySwitch struct {
 
 func (x *PrimarySwitch) Reset() {
 	*x = PrimarySwitch{}
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9509,7 +9617,7 @@ func (x *PrimarySwitch) String() string {
 func (*PrimarySwitch) ProtoMessage() {}
 
 func (x *PrimarySwitch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9522,7 +9630,7 @@ func (x *PrimarySwitch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrimarySwitch.ProtoReflect.Descriptor instead.
 func (*PrimarySwitch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *PrimarySwitch) GetEpoch() uint64 {
@@ -9578,7 +9686,7 @@ type UnfencedEndpoint struct {
 
 func (x *UnfencedEndpoint) Reset() {
 	*x = UnfencedEndpoint{}
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9590,7 +9698,7 @@ func (x *UnfencedEndpoint) String() string {
 func (*UnfencedEndpoint) ProtoMessage() {}
 
 func (x *UnfencedEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9603,7 +9711,7 @@ func (x *UnfencedEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnfencedEndpoint.ProtoReflect.Descriptor instead.
 func (*UnfencedEndpoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *UnfencedEndpoint) GetId() string {
@@ -9638,7 +9746,7 @@ type PlaintextCaller struct {
 
 func (x *PlaintextCaller) Reset() {
 	*x = PlaintextCaller{}
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9650,7 +9758,7 @@ func (x *PlaintextCaller) String() string {
 func (*PlaintextCaller) ProtoMessage() {}
 
 func (x *PlaintextCaller) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9663,7 +9771,7 @@ func (x *PlaintextCaller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaintextCaller.ProtoReflect.Descriptor instead.
 func (*PlaintextCaller) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *PlaintextCaller) GetAddress() string {
@@ -9702,7 +9810,7 @@ type Primary struct {
 
 func (x *Primary) Reset() {
 	*x = Primary{}
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9714,7 +9822,7 @@ func (x *Primary) String() string {
 func (*Primary) ProtoMessage() {}
 
 func (x *Primary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9727,7 +9835,7 @@ func (x *Primary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Primary.ProtoReflect.Descriptor instead.
 func (*Primary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Primary) GetBoundary() string {
@@ -9789,7 +9897,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9801,7 +9909,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9814,7 +9922,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ServiceHealth) GetSummary() string {
@@ -9888,7 +9996,7 @@ type Outage struct {
 
 func (x *Outage) Reset() {
 	*x = Outage{}
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9900,7 +10008,7 @@ func (x *Outage) String() string {
 func (*Outage) ProtoMessage() {}
 
 func (x *Outage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9913,7 +10021,7 @@ func (x *Outage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outage.ProtoReflect.Descriptor instead.
 func (*Outage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Outage) GetSinceUnix() int64 {
@@ -9973,7 +10081,7 @@ type CallerStatus struct {
 
 func (x *CallerStatus) Reset() {
 	*x = CallerStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9985,7 +10093,7 @@ func (x *CallerStatus) String() string {
 func (*CallerStatus) ProtoMessage() {}
 
 func (x *CallerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9998,7 +10106,7 @@ func (x *CallerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerStatus.ProtoReflect.Descriptor instead.
 func (*CallerStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *CallerStatus) GetId() string {
@@ -10062,7 +10170,7 @@ type EndpointError struct {
 
 func (x *EndpointError) Reset() {
 	*x = EndpointError{}
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10074,7 +10182,7 @@ func (x *EndpointError) String() string {
 func (*EndpointError) ProtoMessage() {}
 
 func (x *EndpointError) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10087,7 +10195,7 @@ func (x *EndpointError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointError.ProtoReflect.Descriptor instead.
 func (*EndpointError) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *EndpointError) GetEndpointId() string {
@@ -10130,7 +10238,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10142,7 +10250,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10155,7 +10263,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -10197,7 +10305,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10209,7 +10317,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10222,7 +10330,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -10316,7 +10424,7 @@ type ServicePolicy struct {
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10328,7 +10436,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10341,7 +10449,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -10448,7 +10556,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10460,7 +10568,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10473,7 +10581,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -10524,7 +10632,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10536,7 +10644,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10549,7 +10657,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -10599,7 +10707,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10611,7 +10719,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10624,7 +10732,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Ingress) GetService() string {
@@ -10665,7 +10773,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10677,7 +10785,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10690,7 +10798,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -10716,7 +10824,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10728,7 +10836,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10741,7 +10849,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -10763,7 +10871,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10775,7 +10883,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10788,7 +10896,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SharedService) GetService() string {
@@ -10828,7 +10936,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10840,7 +10948,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10853,7 +10961,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -10872,7 +10980,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10884,7 +10992,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10897,7 +11005,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -10916,7 +11024,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10928,7 +11036,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10941,7 +11049,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -10960,7 +11068,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10972,7 +11080,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10985,7 +11093,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -11005,7 +11113,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11017,7 +11125,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11030,7 +11138,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -11057,7 +11165,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11069,7 +11177,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11082,7 +11190,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -11109,7 +11217,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11121,7 +11229,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11134,7 +11242,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -11159,7 +11267,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[97]
+	mi := &file_dona_v1_control_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11171,7 +11279,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[97]
+	mi := &file_dona_v1_control_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11184,7 +11292,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{97}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{99}
 }
 
 type ListServicesReply struct {
@@ -11196,7 +11304,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[98]
+	mi := &file_dona_v1_control_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11208,7 +11316,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[98]
+	mi := &file_dona_v1_control_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11221,7 +11329,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{98}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -11247,7 +11355,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[99]
+	mi := &file_dona_v1_control_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11259,7 +11367,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[99]
+	mi := &file_dona_v1_control_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11272,7 +11380,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{99}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -11347,7 +11455,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[100]
+	mi := &file_dona_v1_control_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11359,7 +11467,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[100]
+	mi := &file_dona_v1_control_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11372,7 +11480,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{100}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -11456,7 +11564,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_dona_v1_control_proto_msgTypes[101]
+	mi := &file_dona_v1_control_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11468,7 +11576,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[101]
+	mi := &file_dona_v1_control_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11481,7 +11589,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{101}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Comparison) GetAll() *ComparedTraffic {
@@ -11633,7 +11741,7 @@ type SuspectedRoute struct {
 
 func (x *SuspectedRoute) Reset() {
 	*x = SuspectedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[102]
+	mi := &file_dona_v1_control_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11645,7 +11753,7 @@ func (x *SuspectedRoute) String() string {
 func (*SuspectedRoute) ProtoMessage() {}
 
 func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[102]
+	mi := &file_dona_v1_control_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11658,7 +11766,7 @@ func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuspectedRoute.ProtoReflect.Descriptor instead.
 func (*SuspectedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{102}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *SuspectedRoute) GetRoute() string {
@@ -11772,7 +11880,7 @@ type FailedRoute struct {
 
 func (x *FailedRoute) Reset() {
 	*x = FailedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[103]
+	mi := &file_dona_v1_control_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11784,7 +11892,7 @@ func (x *FailedRoute) String() string {
 func (*FailedRoute) ProtoMessage() {}
 
 func (x *FailedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[103]
+	mi := &file_dona_v1_control_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11797,7 +11905,7 @@ func (x *FailedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedRoute.ProtoReflect.Descriptor instead.
 func (*FailedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{103}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *FailedRoute) GetRoute() string {
@@ -11927,7 +12035,7 @@ type ComparedTraffic struct {
 
 func (x *ComparedTraffic) Reset() {
 	*x = ComparedTraffic{}
-	mi := &file_dona_v1_control_proto_msgTypes[104]
+	mi := &file_dona_v1_control_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11939,7 +12047,7 @@ func (x *ComparedTraffic) String() string {
 func (*ComparedTraffic) ProtoMessage() {}
 
 func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[104]
+	mi := &file_dona_v1_control_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11952,7 +12060,7 @@ func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedTraffic.ProtoReflect.Descriptor instead.
 func (*ComparedTraffic) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{104}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ComparedTraffic) GetRoute() string {
@@ -11996,7 +12104,7 @@ type ComparedPeriod struct {
 
 func (x *ComparedPeriod) Reset() {
 	*x = ComparedPeriod{}
-	mi := &file_dona_v1_control_proto_msgTypes[105]
+	mi := &file_dona_v1_control_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12008,7 +12116,7 @@ func (x *ComparedPeriod) String() string {
 func (*ComparedPeriod) ProtoMessage() {}
 
 func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[105]
+	mi := &file_dona_v1_control_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12021,7 +12129,7 @@ func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedPeriod.ProtoReflect.Descriptor instead.
 func (*ComparedPeriod) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{105}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ComparedPeriod) GetBasisPoints() uint32 {
@@ -12073,7 +12181,7 @@ type Cohort struct {
 
 func (x *Cohort) Reset() {
 	*x = Cohort{}
-	mi := &file_dona_v1_control_proto_msgTypes[106]
+	mi := &file_dona_v1_control_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12085,7 +12193,7 @@ func (x *Cohort) String() string {
 func (*Cohort) ProtoMessage() {}
 
 func (x *Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[106]
+	mi := &file_dona_v1_control_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12098,7 +12206,7 @@ func (x *Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cohort.ProtoReflect.Descriptor instead.
 func (*Cohort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{106}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *Cohort) GetRequests() uint64 {
@@ -12182,7 +12290,7 @@ type SymptomCount struct {
 
 func (x *SymptomCount) Reset() {
 	*x = SymptomCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[107]
+	mi := &file_dona_v1_control_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12194,7 +12302,7 @@ func (x *SymptomCount) String() string {
 func (*SymptomCount) ProtoMessage() {}
 
 func (x *SymptomCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[107]
+	mi := &file_dona_v1_control_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12207,7 +12315,7 @@ func (x *SymptomCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymptomCount.ProtoReflect.Descriptor instead.
 func (*SymptomCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{107}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SymptomCount) GetSymptom() string {
@@ -12323,7 +12431,7 @@ type CallSample struct {
 
 func (x *CallSample) Reset() {
 	*x = CallSample{}
-	mi := &file_dona_v1_control_proto_msgTypes[108]
+	mi := &file_dona_v1_control_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12335,7 +12443,7 @@ func (x *CallSample) String() string {
 func (*CallSample) ProtoMessage() {}
 
 func (x *CallSample) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[108]
+	mi := &file_dona_v1_control_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12348,7 +12456,7 @@ func (x *CallSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallSample.ProtoReflect.Descriptor instead.
 func (*CallSample) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{108}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *CallSample) GetBasisPoints() uint32 {
@@ -12582,7 +12690,7 @@ type ShapeChange struct {
 
 func (x *ShapeChange) Reset() {
 	*x = ShapeChange{}
-	mi := &file_dona_v1_control_proto_msgTypes[109]
+	mi := &file_dona_v1_control_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12594,7 +12702,7 @@ func (x *ShapeChange) String() string {
 func (*ShapeChange) ProtoMessage() {}
 
 func (x *ShapeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[109]
+	mi := &file_dona_v1_control_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12607,7 +12715,7 @@ func (x *ShapeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeChange.ProtoReflect.Descriptor instead.
 func (*ShapeChange) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{109}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ShapeChange) GetField() string {
@@ -12645,7 +12753,7 @@ type ShapeObservation struct {
 
 func (x *ShapeObservation) Reset() {
 	*x = ShapeObservation{}
-	mi := &file_dona_v1_control_proto_msgTypes[110]
+	mi := &file_dona_v1_control_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12657,7 +12765,7 @@ func (x *ShapeObservation) String() string {
 func (*ShapeObservation) ProtoMessage() {}
 
 func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[110]
+	mi := &file_dona_v1_control_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12670,7 +12778,7 @@ func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeObservation.ProtoReflect.Descriptor instead.
 func (*ShapeObservation) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{110}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ShapeObservation) GetId() uint32 {
@@ -12726,7 +12834,7 @@ type TestResults struct {
 
 func (x *TestResults) Reset() {
 	*x = TestResults{}
-	mi := &file_dona_v1_control_proto_msgTypes[111]
+	mi := &file_dona_v1_control_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12738,7 +12846,7 @@ func (x *TestResults) String() string {
 func (*TestResults) ProtoMessage() {}
 
 func (x *TestResults) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[111]
+	mi := &file_dona_v1_control_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12751,7 +12859,7 @@ func (x *TestResults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestResults.ProtoReflect.Descriptor instead.
 func (*TestResults) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{111}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *TestResults) GetRuns() []*TestRun {
@@ -12795,7 +12903,7 @@ type TestRun struct {
 
 func (x *TestRun) Reset() {
 	*x = TestRun{}
-	mi := &file_dona_v1_control_proto_msgTypes[112]
+	mi := &file_dona_v1_control_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12807,7 +12915,7 @@ func (x *TestRun) String() string {
 func (*TestRun) ProtoMessage() {}
 
 func (x *TestRun) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[112]
+	mi := &file_dona_v1_control_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12820,7 +12928,7 @@ func (x *TestRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestRun.ProtoReflect.Descriptor instead.
 func (*TestRun) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{112}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *TestRun) GetProblem() TestRun_Problem {
@@ -12862,7 +12970,7 @@ type TestCase struct {
 
 func (x *TestCase) Reset() {
 	*x = TestCase{}
-	mi := &file_dona_v1_control_proto_msgTypes[113]
+	mi := &file_dona_v1_control_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12874,7 +12982,7 @@ func (x *TestCase) String() string {
 func (*TestCase) ProtoMessage() {}
 
 func (x *TestCase) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[113]
+	mi := &file_dona_v1_control_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12887,7 +12995,7 @@ func (x *TestCase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestCase.ProtoReflect.Descriptor instead.
 func (*TestCase) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{113}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *TestCase) GetSuite() string {
@@ -12934,7 +13042,7 @@ type TestSummary struct {
 
 func (x *TestSummary) Reset() {
 	*x = TestSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[114]
+	mi := &file_dona_v1_control_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12946,7 +13054,7 @@ func (x *TestSummary) String() string {
 func (*TestSummary) ProtoMessage() {}
 
 func (x *TestSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[114]
+	mi := &file_dona_v1_control_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12959,7 +13067,7 @@ func (x *TestSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestSummary.ProtoReflect.Descriptor instead.
 func (*TestSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{114}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *TestSummary) GetPassed() uint32 {
@@ -13063,7 +13171,7 @@ type TrafficSplit_Boundary struct {
 
 func (x *TrafficSplit_Boundary) Reset() {
 	*x = TrafficSplit_Boundary{}
-	mi := &file_dona_v1_control_proto_msgTypes[117]
+	mi := &file_dona_v1_control_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13075,7 +13183,7 @@ func (x *TrafficSplit_Boundary) String() string {
 func (*TrafficSplit_Boundary) ProtoMessage() {}
 
 func (x *TrafficSplit_Boundary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[117]
+	mi := &file_dona_v1_control_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13088,7 +13196,7 @@ func (x *TrafficSplit_Boundary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficSplit_Boundary.ProtoReflect.Descriptor instead.
 func (*TrafficSplit_Boundary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{20, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{22, 0}
 }
 
 func (x *TrafficSplit_Boundary) GetName() string {
@@ -13116,7 +13224,7 @@ type ReleaseSummary_Evidence struct {
 
 func (x *ReleaseSummary_Evidence) Reset() {
 	*x = ReleaseSummary_Evidence{}
-	mi := &file_dona_v1_control_proto_msgTypes[118]
+	mi := &file_dona_v1_control_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13128,7 +13236,7 @@ func (x *ReleaseSummary_Evidence) String() string {
 func (*ReleaseSummary_Evidence) ProtoMessage() {}
 
 func (x *ReleaseSummary_Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[118]
+	mi := &file_dona_v1_control_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13141,7 +13249,7 @@ func (x *ReleaseSummary_Evidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseSummary_Evidence.ProtoReflect.Descriptor instead.
 func (*ReleaseSummary_Evidence) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57, 0}
 }
 
 func (x *ReleaseSummary_Evidence) GetLabel() string {
@@ -13178,7 +13286,7 @@ type ReleaseSummary_Action struct {
 
 func (x *ReleaseSummary_Action) Reset() {
 	*x = ReleaseSummary_Action{}
-	mi := &file_dona_v1_control_proto_msgTypes[119]
+	mi := &file_dona_v1_control_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13190,7 +13298,7 @@ func (x *ReleaseSummary_Action) String() string {
 func (*ReleaseSummary_Action) ProtoMessage() {}
 
 func (x *ReleaseSummary_Action) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[119]
+	mi := &file_dona_v1_control_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13203,7 +13311,7 @@ func (x *ReleaseSummary_Action) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseSummary_Action.ProtoReflect.Descriptor instead.
 func (*ReleaseSummary_Action) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55, 1}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57, 1}
 }
 
 func (x *ReleaseSummary_Action) GetKind() ReleaseSummary_Action_Kind {
@@ -13245,7 +13353,7 @@ var File_dona_v1_control_proto protoreflect.FileDescriptor
 
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
-	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a\x15dona/v1/sharing.proto\x1a google/protobuf/field_mask.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
+	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a google/protobuf/field_mask.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
 	"\x05Empty\"\xd7\t\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
@@ -13294,7 +13402,16 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\b_inspect\"K\n" +
 	"\x0eOwnCertificate\x12\x16\n" +
 	"\x06serial\x18\x01 \x01(\fR\x06serial\x12!\n" +
-	"\fexpires_unix\x18\x02 \x01(\x03R\vexpiresUnix\"\\\n" +
+	"\fexpires_unix\x18\x02 \x01(\x03R\vexpiresUnix\"\xc7\x01\n" +
+	"\x11PrimaryAssignment\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12E\n" +
+	"\tby_region\x18\x02 \x03(\v2(.dona.v1.PrimaryAssignment.ByRegionEntryR\bbyRegion\x1aU\n" +
+	"\rByRegionEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.dona.v1.AssignedPrimaryR\x05value:\x028\x01\"9\n" +
+	"\x0fAssignedPrimary\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
+	"\x06region\x18\x02 \x01(\tR\x06region\"\\\n" +
 	"\vErrorCounts\x12\x1d\n" +
 	"\n" +
 	"process_id\x18\x01 \x01(\x06R\tprocessId\x12.\n" +
@@ -14688,7 +14805,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 29)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 126)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 129)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -14722,354 +14839,358 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(*Empty)(nil),                        // 29: dona.v1.Empty
 	(*EndpointHeartbeat)(nil),            // 30: dona.v1.EndpointHeartbeat
 	(*OwnCertificate)(nil),               // 31: dona.v1.OwnCertificate
-	(*ErrorCounts)(nil),                  // 32: dona.v1.ErrorCounts
-	(*UncaughtError)(nil),                // 33: dona.v1.UncaughtError
-	(*GetDrainStatusRequest)(nil),        // 34: dona.v1.GetDrainStatusRequest
-	(*DrainStatus)(nil),                  // 35: dona.v1.DrainStatus
-	(*RegisterAck)(nil),                  // 36: dona.v1.RegisterAck
-	(*WatchConfigRequest)(nil),           // 37: dona.v1.WatchConfigRequest
-	(*ConfigSnapshot)(nil),               // 38: dona.v1.ConfigSnapshot
-	(*ConnectionRules)(nil),              // 39: dona.v1.ConnectionRules
-	(*Boundaries)(nil),                   // 40: dona.v1.Boundaries
-	(*PreviewTarget)(nil),                // 41: dona.v1.PreviewTarget
-	(*LastResort)(nil),                   // 42: dona.v1.LastResort
-	(*LastResortEndpoint)(nil),           // 43: dona.v1.LastResortEndpoint
-	(*Endpoint)(nil),                     // 44: dona.v1.Endpoint
-	(*VariantWeight)(nil),                // 45: dona.v1.VariantWeight
-	(*Route)(nil),                        // 46: dona.v1.Route
-	(*SetWeightsRequest)(nil),            // 47: dona.v1.SetWeightsRequest
-	(*VariantShare)(nil),                 // 48: dona.v1.VariantShare
-	(*TrafficSplit)(nil),                 // 49: dona.v1.TrafficSplit
-	(*ResidencyPolicy)(nil),              // 50: dona.v1.ResidencyPolicy
-	(*FlagRule)(nil),                     // 51: dona.v1.FlagRule
-	(*FlagValue)(nil),                    // 52: dona.v1.FlagValue
-	(*Condition)(nil),                    // 53: dona.v1.Condition
-	(*Bucketing)(nil),                    // 54: dona.v1.Bucketing
-	(*SplitShare)(nil),                   // 55: dona.v1.SplitShare
-	(*TargetingRule)(nil),                // 56: dona.v1.TargetingRule
-	(*SetFlagRequest)(nil),               // 57: dona.v1.SetFlagRequest
-	(*FlagInfo)(nil),                     // 58: dona.v1.FlagInfo
-	(*StatsBatch)(nil),                   // 59: dona.v1.StatsBatch
-	(*CallAccount)(nil),                  // 60: dona.v1.CallAccount
-	(*RouteWatch)(nil),                   // 61: dona.v1.RouteWatch
-	(*RouteTest)(nil),                    // 62: dona.v1.RouteTest
-	(*RehearsalSettings)(nil),            // 63: dona.v1.RehearsalSettings
-	(*BakeSettings)(nil),                 // 64: dona.v1.BakeSettings
-	(*RehearsalReport)(nil),              // 65: dona.v1.RehearsalReport
-	(*Page)(nil),                         // 66: dona.v1.Page
-	(*RouteOpinions)(nil),                // 67: dona.v1.RouteOpinions
-	(*RoutingProblems)(nil),              // 68: dona.v1.RoutingProblems
-	(*CertificateProblem)(nil),           // 69: dona.v1.CertificateProblem
-	(*FlagUse)(nil),                      // 70: dona.v1.FlagUse
-	(*OpenCalls)(nil),                    // 71: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 72: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 73: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 74: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 75: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 76: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 77: dona.v1.StartRolloutRequest
-	(*ExploreLogin)(nil),                 // 78: dona.v1.ExploreLogin
-	(*RolloutStep)(nil),                  // 79: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 80: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 81: dona.v1.ControlRolloutRequest
-	(*Alert)(nil),                        // 82: dona.v1.Alert
-	(*RolloutStatus)(nil),                // 83: dona.v1.RolloutStatus
-	(*ReleaseSummary)(nil),               // 84: dona.v1.ReleaseSummary
-	(*BakeStatus)(nil),                   // 85: dona.v1.BakeStatus
-	(*AfterPromotionStatus)(nil),         // 86: dona.v1.AfterPromotionStatus
-	(*AnalysisResult)(nil),               // 87: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 88: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 89: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 90: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 91: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 92: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 93: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 94: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 95: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 96: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 97: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 98: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 99: dona.v1.StatusReply
-	(*ConnectionStatus)(nil),             // 100: dona.v1.ConnectionStatus
-	(*PrimaryCheck)(nil),                 // 101: dona.v1.PrimaryCheck
-	(*PrimarySwitch)(nil),                // 102: dona.v1.PrimarySwitch
-	(*UnfencedEndpoint)(nil),             // 103: dona.v1.UnfencedEndpoint
-	(*PlaintextCaller)(nil),              // 104: dona.v1.PlaintextCaller
-	(*Primary)(nil),                      // 105: dona.v1.Primary
-	(*ServiceHealth)(nil),                // 106: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 107: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 108: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 109: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 110: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 111: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 112: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 113: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 114: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 115: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 116: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 117: dona.v1.IngressRules
-	(*SharedService)(nil),                // 118: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 119: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 120: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 121: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 122: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 123: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 124: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 125: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 126: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 127: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 128: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 129: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 130: dona.v1.Comparison
-	(*SuspectedRoute)(nil),               // 131: dona.v1.SuspectedRoute
-	(*FailedRoute)(nil),                  // 132: dona.v1.FailedRoute
-	(*ComparedTraffic)(nil),              // 133: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 134: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 135: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 136: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 137: dona.v1.CallSample
-	(*ShapeChange)(nil),                  // 138: dona.v1.ShapeChange
-	(*ShapeObservation)(nil),             // 139: dona.v1.ShapeObservation
-	(*TestResults)(nil),                  // 140: dona.v1.TestResults
-	(*TestRun)(nil),                      // 141: dona.v1.TestRun
-	(*TestCase)(nil),                     // 142: dona.v1.TestCase
-	(*TestSummary)(nil),                  // 143: dona.v1.TestSummary
-	nil,                                  // 144: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 145: dona.v1.Boundaries.ByRegionEntry
-	(*TrafficSplit_Boundary)(nil),        // 146: dona.v1.TrafficSplit.Boundary
-	(*ReleaseSummary_Evidence)(nil),      // 147: dona.v1.ReleaseSummary.Evidence
-	(*ReleaseSummary_Action)(nil),        // 148: dona.v1.ReleaseSummary.Action
-	nil,                                  // 149: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 150: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 151: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 152: dona.v1.Release.ConfigEntry
-	nil,                                  // 153: dona.v1.StatusReply.VariantImagesEntry
-	nil,                                  // 154: dona.v1.ConnectionStatus.ExposedAddressesEntry
-	(*PrimaryAssignment)(nil),            // 155: dona.v1.PrimaryAssignment
-	(*Plan)(nil),                         // 156: dona.v1.Plan
-	(*fieldmaskpb.FieldMask)(nil),        // 157: google.protobuf.FieldMask
-	(*structpb.Struct)(nil),              // 158: google.protobuf.Struct
+	(*PrimaryAssignment)(nil),            // 32: dona.v1.PrimaryAssignment
+	(*AssignedPrimary)(nil),              // 33: dona.v1.AssignedPrimary
+	(*ErrorCounts)(nil),                  // 34: dona.v1.ErrorCounts
+	(*UncaughtError)(nil),                // 35: dona.v1.UncaughtError
+	(*GetDrainStatusRequest)(nil),        // 36: dona.v1.GetDrainStatusRequest
+	(*DrainStatus)(nil),                  // 37: dona.v1.DrainStatus
+	(*RegisterAck)(nil),                  // 38: dona.v1.RegisterAck
+	(*WatchConfigRequest)(nil),           // 39: dona.v1.WatchConfigRequest
+	(*ConfigSnapshot)(nil),               // 40: dona.v1.ConfigSnapshot
+	(*ConnectionRules)(nil),              // 41: dona.v1.ConnectionRules
+	(*Boundaries)(nil),                   // 42: dona.v1.Boundaries
+	(*PreviewTarget)(nil),                // 43: dona.v1.PreviewTarget
+	(*LastResort)(nil),                   // 44: dona.v1.LastResort
+	(*LastResortEndpoint)(nil),           // 45: dona.v1.LastResortEndpoint
+	(*Endpoint)(nil),                     // 46: dona.v1.Endpoint
+	(*VariantWeight)(nil),                // 47: dona.v1.VariantWeight
+	(*Route)(nil),                        // 48: dona.v1.Route
+	(*SetWeightsRequest)(nil),            // 49: dona.v1.SetWeightsRequest
+	(*VariantShare)(nil),                 // 50: dona.v1.VariantShare
+	(*TrafficSplit)(nil),                 // 51: dona.v1.TrafficSplit
+	(*ResidencyPolicy)(nil),              // 52: dona.v1.ResidencyPolicy
+	(*FlagRule)(nil),                     // 53: dona.v1.FlagRule
+	(*FlagValue)(nil),                    // 54: dona.v1.FlagValue
+	(*Condition)(nil),                    // 55: dona.v1.Condition
+	(*Bucketing)(nil),                    // 56: dona.v1.Bucketing
+	(*SplitShare)(nil),                   // 57: dona.v1.SplitShare
+	(*TargetingRule)(nil),                // 58: dona.v1.TargetingRule
+	(*SetFlagRequest)(nil),               // 59: dona.v1.SetFlagRequest
+	(*FlagInfo)(nil),                     // 60: dona.v1.FlagInfo
+	(*StatsBatch)(nil),                   // 61: dona.v1.StatsBatch
+	(*CallAccount)(nil),                  // 62: dona.v1.CallAccount
+	(*RouteWatch)(nil),                   // 63: dona.v1.RouteWatch
+	(*RouteTest)(nil),                    // 64: dona.v1.RouteTest
+	(*RehearsalSettings)(nil),            // 65: dona.v1.RehearsalSettings
+	(*BakeSettings)(nil),                 // 66: dona.v1.BakeSettings
+	(*RehearsalReport)(nil),              // 67: dona.v1.RehearsalReport
+	(*Page)(nil),                         // 68: dona.v1.Page
+	(*RouteOpinions)(nil),                // 69: dona.v1.RouteOpinions
+	(*RoutingProblems)(nil),              // 70: dona.v1.RoutingProblems
+	(*CertificateProblem)(nil),           // 71: dona.v1.CertificateProblem
+	(*FlagUse)(nil),                      // 72: dona.v1.FlagUse
+	(*OpenCalls)(nil),                    // 73: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 74: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 75: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 76: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 77: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 78: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 79: dona.v1.StartRolloutRequest
+	(*ExploreLogin)(nil),                 // 80: dona.v1.ExploreLogin
+	(*RolloutStep)(nil),                  // 81: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 82: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 83: dona.v1.ControlRolloutRequest
+	(*Alert)(nil),                        // 84: dona.v1.Alert
+	(*RolloutStatus)(nil),                // 85: dona.v1.RolloutStatus
+	(*ReleaseSummary)(nil),               // 86: dona.v1.ReleaseSummary
+	(*BakeStatus)(nil),                   // 87: dona.v1.BakeStatus
+	(*AfterPromotionStatus)(nil),         // 88: dona.v1.AfterPromotionStatus
+	(*AnalysisResult)(nil),               // 89: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 90: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 91: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 92: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 93: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 94: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 95: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 96: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 97: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 98: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 99: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 100: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 101: dona.v1.StatusReply
+	(*ConnectionStatus)(nil),             // 102: dona.v1.ConnectionStatus
+	(*PrimaryCheck)(nil),                 // 103: dona.v1.PrimaryCheck
+	(*PrimarySwitch)(nil),                // 104: dona.v1.PrimarySwitch
+	(*UnfencedEndpoint)(nil),             // 105: dona.v1.UnfencedEndpoint
+	(*PlaintextCaller)(nil),              // 106: dona.v1.PlaintextCaller
+	(*Primary)(nil),                      // 107: dona.v1.Primary
+	(*ServiceHealth)(nil),                // 108: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 109: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 110: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 111: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 112: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 113: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 114: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 115: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 116: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 117: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 118: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 119: dona.v1.IngressRules
+	(*SharedService)(nil),                // 120: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 121: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 122: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 123: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 124: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 125: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 126: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 127: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 128: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 129: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 130: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 131: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 132: dona.v1.Comparison
+	(*SuspectedRoute)(nil),               // 133: dona.v1.SuspectedRoute
+	(*FailedRoute)(nil),                  // 134: dona.v1.FailedRoute
+	(*ComparedTraffic)(nil),              // 135: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 136: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 137: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 138: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 139: dona.v1.CallSample
+	(*ShapeChange)(nil),                  // 140: dona.v1.ShapeChange
+	(*ShapeObservation)(nil),             // 141: dona.v1.ShapeObservation
+	(*TestResults)(nil),                  // 142: dona.v1.TestResults
+	(*TestRun)(nil),                      // 143: dona.v1.TestRun
+	(*TestCase)(nil),                     // 144: dona.v1.TestCase
+	(*TestSummary)(nil),                  // 145: dona.v1.TestSummary
+	nil,                                  // 146: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 147: dona.v1.PrimaryAssignment.ByRegionEntry
+	nil,                                  // 148: dona.v1.Boundaries.ByRegionEntry
+	(*TrafficSplit_Boundary)(nil),        // 149: dona.v1.TrafficSplit.Boundary
+	(*ReleaseSummary_Evidence)(nil),      // 150: dona.v1.ReleaseSummary.Evidence
+	(*ReleaseSummary_Action)(nil),        // 151: dona.v1.ReleaseSummary.Action
+	nil,                                  // 152: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 153: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 154: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 155: dona.v1.Release.ConfigEntry
+	nil,                                  // 156: dona.v1.StatusReply.VariantImagesEntry
+	nil,                                  // 157: dona.v1.ConnectionStatus.ExposedAddressesEntry
+	(*Plan)(nil),                         // 158: dona.v1.Plan
+	(*fieldmaskpb.FieldMask)(nil),        // 159: google.protobuf.FieldMask
+	(*structpb.Struct)(nil),              // 160: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	144, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
-	32,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
-	155, // 2: dona.v1.EndpointHeartbeat.applied_primaries:type_name -> dona.v1.PrimaryAssignment
+	146, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	34,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
+	32,  // 2: dona.v1.EndpointHeartbeat.applied_primaries:type_name -> dona.v1.PrimaryAssignment
 	31,  // 3: dona.v1.EndpointHeartbeat.certificate:type_name -> dona.v1.OwnCertificate
-	33,  // 4: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
-	44,  // 5: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	45,  // 6: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	51,  // 7: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	50,  // 8: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	156, // 9: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
-	5,   // 10: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
-	6,   // 11: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	42,  // 12: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	63,  // 13: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
-	41,  // 14: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
-	61,  // 15: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
-	40,  // 16: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
-	39,  // 17: dona.v1.ConfigSnapshot.connection:type_name -> dona.v1.ConnectionRules
-	145, // 18: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
-	43,  // 19: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
-	45,  // 20: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
-	44,  // 21: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	7,   // 22: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
-	46,  // 23: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
-	48,  // 24: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	48,  // 25: dona.v1.TrafficSplit.shares:type_name -> dona.v1.VariantShare
-	146, // 26: dona.v1.TrafficSplit.boundaries:type_name -> dona.v1.TrafficSplit.Boundary
-	56,  // 27: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
-	0,   // 28: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	52,  // 29: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	53,  // 30: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
-	8,   // 31: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	54,  // 32: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
-	9,   // 33: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	53,  // 34: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	55,  // 35: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	54,  // 36: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	51,  // 37: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	58,  // 38: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	72,  // 39: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	73,  // 40: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	74,  // 41: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	75,  // 42: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	72,  // 43: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	71,  // 44: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	70,  // 45: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	68,  // 46: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
-	65,  // 47: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
-	60,  // 48: dona.v1.StatsBatch.account:type_name -> dona.v1.CallAccount
-	10,  // 49: dona.v1.CallAccount.state:type_name -> dona.v1.CallAccount.State
-	62,  // 50: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
-	64,  // 51: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
-	66,  // 52: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
-	67,  // 53: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
-	67,  // 54: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
-	69,  // 55: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	137, // 56: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
-	1,   // 57: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	11,  // 58: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	80,  // 59: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	79,  // 60: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	46,  // 61: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	78,  // 62: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
-	157, // 63: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
-	158, // 64: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	12,  // 65: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
-	13,  // 66: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	15,  // 67: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
-	14,  // 68: dona.v1.Alert.remedy:type_name -> dona.v1.Alert.Remedy
-	17,  // 69: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	87,  // 70: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	79,  // 71: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	85,  // 72: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
-	86,  // 73: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
-	84,  // 74: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
-	16,  // 75: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
-	82,  // 76: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
-	82,  // 77: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
-	143, // 78: dona.v1.RolloutStatus.tests:type_name -> dona.v1.TestSummary
-	18,  // 79: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
-	147, // 80: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
-	148, // 81: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
-	20,  // 82: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
-	2,   // 83: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	21,  // 84: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
-	149, // 85: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	150, // 86: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	151, // 87: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	152, // 88: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	22,  // 89: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	77,  // 90: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	22,  // 91: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	23,  // 92: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	50,  // 93: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	158, // 94: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	158, // 95: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	38,  // 96: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	83,  // 97: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	88,  // 98: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	94,  // 99: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	114, // 100: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	115, // 101: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	118, // 102: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	113, // 103: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	112, // 104: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	110, // 105: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	153, // 106: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	44,  // 107: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	106, // 108: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	100, // 109: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
-	49,  // 110: dona.v1.StatusReply.traffic:type_name -> dona.v1.TrafficSplit
-	104, // 111: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
-	44,  // 112: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
-	154, // 113: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
-	105, // 114: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
-	102, // 115: dona.v1.ConnectionStatus.last_switch:type_name -> dona.v1.PrimarySwitch
-	101, // 116: dona.v1.ConnectionStatus.primary_checks:type_name -> dona.v1.PrimaryCheck
-	103, // 117: dona.v1.PrimarySwitch.unfenced:type_name -> dona.v1.UnfencedEndpoint
-	24,  // 118: dona.v1.Primary.state:type_name -> dona.v1.Primary.State
-	44,  // 119: dona.v1.Primary.endpoint:type_name -> dona.v1.Endpoint
-	107, // 120: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	108, // 121: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	109, // 122: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	111, // 123: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	25,  // 124: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	50,  // 125: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	158, // 126: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	158, // 127: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 128: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	75,  // 129: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	115, // 130: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	90,  // 131: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	92,  // 132: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	128, // 133: dona.v1.AttestationRequest.more:type_name -> dona.v1.AttestationRequest
-	129, // 134: dona.v1.AttestationReply.more:type_name -> dona.v1.AttestationReply
-	133, // 135: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	133, // 136: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	133, // 137: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	133, // 138: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	133, // 139: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	133, // 140: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	133, // 141: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	67,  // 142: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	132, // 143: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	131, // 144: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
-	33,  // 145: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
-	133, // 146: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
-	138, // 147: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
-	4,   // 148: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	135, // 149: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	135, // 150: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	134, // 151: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	135, // 152: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	135, // 153: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	136, // 154: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	4,   // 155: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	3,   // 156: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
-	139, // 157: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
-	138, // 158: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
-	26,  // 159: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
-	141, // 160: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
-	142, // 161: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
-	27,  // 162: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
-	28,  // 163: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
-	48,  // 164: dona.v1.TrafficSplit.Boundary.shares:type_name -> dona.v1.VariantShare
-	19,  // 165: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
-	30,  // 166: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	37,  // 167: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	59,  // 168: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	116, // 169: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	34,  // 170: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	57,  // 171: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	77,  // 172: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	81,  // 173: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	47,  // 174: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	89,  // 175: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	91,  // 176: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	93,  // 177: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	95,  // 178: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	96,  // 179: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	97,  // 180: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	98,  // 181: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	98,  // 182: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	126, // 183: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	119, // 184: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	121, // 185: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	123, // 186: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	124, // 187: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	125, // 188: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	128, // 189: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	36,  // 190: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	38,  // 191: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	76,  // 192: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	117, // 193: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	35,  // 194: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	29,  // 195: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	29,  // 196: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	83,  // 197: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	29,  // 198: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	90,  // 199: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	92,  // 200: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	94,  // 201: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	29,  // 202: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	29,  // 203: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	29,  // 204: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	99,  // 205: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	99,  // 206: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	127, // 207: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	120, // 208: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	122, // 209: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	29,  // 210: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	29,  // 211: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	29,  // 212: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	129, // 213: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	190, // [190:214] is the sub-list for method output_type
-	166, // [166:190] is the sub-list for method input_type
-	166, // [166:166] is the sub-list for extension type_name
-	166, // [166:166] is the sub-list for extension extendee
-	0,   // [0:166] is the sub-list for field type_name
+	147, // 4: dona.v1.PrimaryAssignment.by_region:type_name -> dona.v1.PrimaryAssignment.ByRegionEntry
+	35,  // 5: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
+	46,  // 6: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	47,  // 7: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	53,  // 8: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	52,  // 9: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	158, // 10: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	5,   // 11: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
+	6,   // 12: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
+	44,  // 13: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
+	65,  // 14: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
+	43,  // 15: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
+	63,  // 16: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
+	42,  // 17: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
+	41,  // 18: dona.v1.ConfigSnapshot.connection:type_name -> dona.v1.ConnectionRules
+	148, // 19: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
+	45,  // 20: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	47,  // 21: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	46,  // 22: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	7,   // 23: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
+	48,  // 24: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
+	50,  // 25: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	50,  // 26: dona.v1.TrafficSplit.shares:type_name -> dona.v1.VariantShare
+	149, // 27: dona.v1.TrafficSplit.boundaries:type_name -> dona.v1.TrafficSplit.Boundary
+	58,  // 28: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	0,   // 29: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
+	54,  // 30: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	55,  // 31: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	8,   // 32: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
+	56,  // 33: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	9,   // 34: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
+	55,  // 35: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	57,  // 36: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	56,  // 37: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	53,  // 38: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	60,  // 39: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
+	74,  // 40: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	75,  // 41: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	76,  // 42: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	77,  // 43: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	74,  // 44: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	73,  // 45: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	72,  // 46: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	70,  // 47: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	67,  // 48: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
+	62,  // 49: dona.v1.StatsBatch.account:type_name -> dona.v1.CallAccount
+	10,  // 50: dona.v1.CallAccount.state:type_name -> dona.v1.CallAccount.State
+	64,  // 51: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
+	66,  // 52: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
+	68,  // 53: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
+	69,  // 54: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
+	69,  // 55: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
+	71,  // 56: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
+	139, // 57: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	1,   // 58: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	11,  // 59: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	82,  // 60: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	81,  // 61: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	48,  // 62: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	80,  // 63: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
+	159, // 64: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
+	160, // 65: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	12,  // 66: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	13,  // 67: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	15,  // 68: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
+	14,  // 69: dona.v1.Alert.remedy:type_name -> dona.v1.Alert.Remedy
+	17,  // 70: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	89,  // 71: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	81,  // 72: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	87,  // 73: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
+	88,  // 74: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
+	86,  // 75: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
+	16,  // 76: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
+	84,  // 77: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
+	84,  // 78: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
+	145, // 79: dona.v1.RolloutStatus.tests:type_name -> dona.v1.TestSummary
+	18,  // 80: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
+	150, // 81: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
+	151, // 82: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
+	20,  // 83: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
+	2,   // 84: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	21,  // 85: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
+	152, // 86: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	153, // 87: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	154, // 88: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	155, // 89: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	22,  // 90: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	79,  // 91: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	22,  // 92: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	23,  // 93: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	52,  // 94: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	160, // 95: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	160, // 96: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	40,  // 97: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	85,  // 98: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	90,  // 99: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	96,  // 100: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	116, // 101: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	117, // 102: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	120, // 103: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	115, // 104: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	114, // 105: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	112, // 106: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	156, // 107: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	46,  // 108: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	108, // 109: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	102, // 110: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
+	51,  // 111: dona.v1.StatusReply.traffic:type_name -> dona.v1.TrafficSplit
+	106, // 112: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
+	46,  // 113: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
+	157, // 114: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
+	107, // 115: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
+	104, // 116: dona.v1.ConnectionStatus.last_switch:type_name -> dona.v1.PrimarySwitch
+	103, // 117: dona.v1.ConnectionStatus.primary_checks:type_name -> dona.v1.PrimaryCheck
+	105, // 118: dona.v1.PrimarySwitch.unfenced:type_name -> dona.v1.UnfencedEndpoint
+	24,  // 119: dona.v1.Primary.state:type_name -> dona.v1.Primary.State
+	46,  // 120: dona.v1.Primary.endpoint:type_name -> dona.v1.Endpoint
+	109, // 121: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	110, // 122: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	111, // 123: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	113, // 124: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	25,  // 125: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	52,  // 126: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	160, // 127: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	160, // 128: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 129: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	77,  // 130: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	117, // 131: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	92,  // 132: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	94,  // 133: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	130, // 134: dona.v1.AttestationRequest.more:type_name -> dona.v1.AttestationRequest
+	131, // 135: dona.v1.AttestationReply.more:type_name -> dona.v1.AttestationReply
+	135, // 136: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	135, // 137: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	135, // 138: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	135, // 139: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	135, // 140: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	135, // 141: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	135, // 142: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	69,  // 143: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	134, // 144: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	133, // 145: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	35,  // 146: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
+	135, // 147: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
+	140, // 148: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
+	4,   // 149: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	137, // 150: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	137, // 151: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	136, // 152: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	137, // 153: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	137, // 154: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	138, // 155: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	4,   // 156: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	3,   // 157: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
+	141, // 158: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
+	140, // 159: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
+	26,  // 160: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
+	143, // 161: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
+	144, // 162: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
+	27,  // 163: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
+	28,  // 164: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
+	33,  // 165: dona.v1.PrimaryAssignment.ByRegionEntry.value:type_name -> dona.v1.AssignedPrimary
+	50,  // 166: dona.v1.TrafficSplit.Boundary.shares:type_name -> dona.v1.VariantShare
+	19,  // 167: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
+	30,  // 168: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	39,  // 169: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	61,  // 170: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	118, // 171: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	36,  // 172: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	59,  // 173: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	79,  // 174: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	83,  // 175: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	49,  // 176: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	91,  // 177: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	93,  // 178: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	95,  // 179: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	97,  // 180: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	98,  // 181: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	99,  // 182: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	100, // 183: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	100, // 184: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	128, // 185: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	121, // 186: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	123, // 187: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	125, // 188: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	126, // 189: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	127, // 190: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	130, // 191: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	38,  // 192: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	40,  // 193: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	78,  // 194: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	119, // 195: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	37,  // 196: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	29,  // 197: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	29,  // 198: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	85,  // 199: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	29,  // 200: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	92,  // 201: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	94,  // 202: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	96,  // 203: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	29,  // 204: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	29,  // 205: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	29,  // 206: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	101, // 207: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	101, // 208: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	129, // 209: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	122, // 210: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	124, // 211: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	29,  // 212: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	29,  // 213: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	29,  // 214: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	131, // 215: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	192, // [192:216] is the sub-list for method output_type
+	168, // [168:192] is the sub-list for method input_type
+	168, // [168:168] is the sub-list for extension type_name
+	168, // [168:168] is the sub-list for extension extendee
+	0,   // [0:168] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -15078,26 +15199,25 @@ func file_dona_v1_control_proto_init() {
 		return
 	}
 	file_dona_v1_plan_proto_init()
-	file_dona_v1_sharing_proto_init()
 	file_dona_v1_control_proto_msgTypes[1].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[24].OneofWrappers = []any{
+	file_dona_v1_control_proto_msgTypes[26].OneofWrappers = []any{
 		(*Condition_Attribute)(nil),
 		(*Condition_Segment)(nil),
 		(*Condition_Flag)(nil),
 		(*Condition_BasisPoints)(nil),
 	}
-	file_dona_v1_control_proto_msgTypes[30].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[48].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[64].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[68].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[83].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[32].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[50].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[66].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[70].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[85].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
 			NumEnums:      29,
-			NumMessages:   126,
+			NumMessages:   129,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -393,114 +393,6 @@ func (x *TcpRoles) GetWaiting() []string {
 	return nil
 }
 
-// The primaries of a TCP service.
-type PrimaryAssignment struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Rises with every choice of a primary, also across a restore: it is at least the time of the
-	// choice, in Unix milliseconds. 0 = unknown.
-	Epoch uint64 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// By the callers' region. The key "" stands for the regions without an entry.
-	ByRegion      map[string]*AssignedPrimary `protobuf:"bytes,2,rep,name=by_region,json=byRegion,proto3" json:"by_region,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *PrimaryAssignment) Reset() {
-	*x = PrimaryAssignment{}
-	mi := &file_dona_v1_sharing_proto_msgTypes[5]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *PrimaryAssignment) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*PrimaryAssignment) ProtoMessage() {}
-
-func (x *PrimaryAssignment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_sharing_proto_msgTypes[5]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use PrimaryAssignment.ProtoReflect.Descriptor instead.
-func (*PrimaryAssignment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{5}
-}
-
-func (x *PrimaryAssignment) GetEpoch() uint64 {
-	if x != nil {
-		return x.Epoch
-	}
-	return 0
-}
-
-func (x *PrimaryAssignment) GetByRegion() map[string]*AssignedPrimary {
-	if x != nil {
-		return x.ByRegion
-	}
-	return nil
-}
-
-type AssignedPrimary struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Region        string                 `protobuf:"bytes,2,opt,name=region,proto3" json:"region,omitempty"` // with another region, the same ID is another endpoint
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *AssignedPrimary) Reset() {
-	*x = AssignedPrimary{}
-	mi := &file_dona_v1_sharing_proto_msgTypes[6]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *AssignedPrimary) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*AssignedPrimary) ProtoMessage() {}
-
-func (x *AssignedPrimary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_sharing_proto_msgTypes[6]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use AssignedPrimary.ProtoReflect.Descriptor instead.
-func (*AssignedPrimary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{6}
-}
-
-func (x *AssignedPrimary) GetId() string {
-	if x != nil {
-		return x.Id
-	}
-	return ""
-}
-
-func (x *AssignedPrimary) GetRegion() string {
-	if x != nil {
-		return x.Region
-	}
-	return ""
-}
-
 type HealthRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`                                         // escaped, with its query
@@ -511,7 +403,7 @@ type HealthRequest struct {
 
 func (x *HealthRequest) Reset() {
 	*x = HealthRequest{}
-	mi := &file_dona_v1_sharing_proto_msgTypes[7]
+	mi := &file_dona_v1_sharing_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -523,7 +415,7 @@ func (x *HealthRequest) String() string {
 func (*HealthRequest) ProtoMessage() {}
 
 func (x *HealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_sharing_proto_msgTypes[7]
+	mi := &file_dona_v1_sharing_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -536,7 +428,7 @@ func (x *HealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthRequest.ProtoReflect.Descriptor instead.
 func (*HealthRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{7}
+	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *HealthRequest) GetPath() string {
@@ -566,7 +458,7 @@ type RevokedIdentity struct {
 
 func (x *RevokedIdentity) Reset() {
 	*x = RevokedIdentity{}
-	mi := &file_dona_v1_sharing_proto_msgTypes[8]
+	mi := &file_dona_v1_sharing_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -578,7 +470,7 @@ func (x *RevokedIdentity) String() string {
 func (*RevokedIdentity) ProtoMessage() {}
 
 func (x *RevokedIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_sharing_proto_msgTypes[8]
+	mi := &file_dona_v1_sharing_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -591,7 +483,7 @@ func (x *RevokedIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokedIdentity.ProtoReflect.Descriptor instead.
 func (*RevokedIdentity) Descriptor() ([]byte, []int) {
-	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{8}
+	return file_dona_v1_sharing_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RevokedIdentity) GetSpiffeIdSha256() []byte {
@@ -612,7 +504,7 @@ var File_dona_v1_sharing_proto protoreflect.FileDescriptor
 
 const file_dona_v1_sharing_proto_rawDesc = "" +
 	"\n" +
-	"\x15dona/v1/sharing.proto\x12\adona.v1\"\\\n" +
+	"\x15dona/v1/sharing.proto\x12\adona.v1\x1a\x15dona/v1/control.proto\"\\\n" +
 	"\x16ChangeConsumersRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x10\n" +
 	"\x03add\x18\x02 \x03(\tR\x03add\x12\x16\n" +
@@ -638,16 +530,7 @@ const file_dona_v1_sharing_proto_rawDesc = "" +
 	"\bTcpRoles\x128\n" +
 	"\tprimaries\x18\x01 \x01(\v2\x1a.dona.v1.PrimaryAssignmentR\tprimaries\x12\x1a\n" +
 	"\bbalanced\x18\x02 \x01(\bR\bbalanced\x12\x18\n" +
-	"\awaiting\x18\x03 \x03(\tR\awaiting\"\xc7\x01\n" +
-	"\x11PrimaryAssignment\x12\x14\n" +
-	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12E\n" +
-	"\tby_region\x18\x02 \x03(\v2(.dona.v1.PrimaryAssignment.ByRegionEntryR\bbyRegion\x1aU\n" +
-	"\rByRegionEntry\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
-	"\x05value\x18\x02 \x01(\v2\x18.dona.v1.AssignedPrimaryR\x05value:\x028\x01\"9\n" +
-	"\x0fAssignedPrimary\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
-	"\x06region\x18\x02 \x01(\tR\x06region\"J\n" +
+	"\awaiting\x18\x03 \x03(\tR\awaiting\"J\n" +
 	"\rHealthRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12%\n" +
 	"\x0ereads_response\x18\x02 \x01(\bR\rreadsResponse\"d\n" +
@@ -672,7 +555,7 @@ func file_dona_v1_sharing_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_sharing_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_dona_v1_sharing_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_dona_v1_sharing_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_dona_v1_sharing_proto_goTypes = []any{
 	(CallerList_Plaintext)(0),      // 0: dona.v1.CallerList.Plaintext
 	(*ChangeConsumersRequest)(nil), // 1: dona.v1.ChangeConsumersRequest
@@ -680,29 +563,25 @@ var file_dona_v1_sharing_proto_goTypes = []any{
 	(*WatchCallersRequest)(nil),    // 3: dona.v1.WatchCallersRequest
 	(*CallerList)(nil),             // 4: dona.v1.CallerList
 	(*TcpRoles)(nil),               // 5: dona.v1.TcpRoles
-	(*PrimaryAssignment)(nil),      // 6: dona.v1.PrimaryAssignment
-	(*AssignedPrimary)(nil),        // 7: dona.v1.AssignedPrimary
-	(*HealthRequest)(nil),          // 8: dona.v1.HealthRequest
-	(*RevokedIdentity)(nil),        // 9: dona.v1.RevokedIdentity
-	nil,                            // 10: dona.v1.PrimaryAssignment.ByRegionEntry
+	(*HealthRequest)(nil),          // 6: dona.v1.HealthRequest
+	(*RevokedIdentity)(nil),        // 7: dona.v1.RevokedIdentity
+	(*PrimaryAssignment)(nil),      // 8: dona.v1.PrimaryAssignment
 }
 var file_dona_v1_sharing_proto_depIdxs = []int32{
-	9,  // 0: dona.v1.CallerList.revoked:type_name -> dona.v1.RevokedIdentity
-	0,  // 1: dona.v1.CallerList.plaintext:type_name -> dona.v1.CallerList.Plaintext
-	8,  // 2: dona.v1.CallerList.health_requests:type_name -> dona.v1.HealthRequest
-	5,  // 3: dona.v1.CallerList.tcp:type_name -> dona.v1.TcpRoles
-	6,  // 4: dona.v1.TcpRoles.primaries:type_name -> dona.v1.PrimaryAssignment
-	10, // 5: dona.v1.PrimaryAssignment.by_region:type_name -> dona.v1.PrimaryAssignment.ByRegionEntry
-	7,  // 6: dona.v1.PrimaryAssignment.ByRegionEntry.value:type_name -> dona.v1.AssignedPrimary
-	3,  // 7: dona.v1.Sharing.WatchCallers:input_type -> dona.v1.WatchCallersRequest
-	1,  // 8: dona.v1.Sharing.ChangeConsumers:input_type -> dona.v1.ChangeConsumersRequest
-	4,  // 9: dona.v1.Sharing.WatchCallers:output_type -> dona.v1.CallerList
-	2,  // 10: dona.v1.Sharing.ChangeConsumers:output_type -> dona.v1.ChangeConsumersReply
-	9,  // [9:11] is the sub-list for method output_type
-	7,  // [7:9] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	7, // 0: dona.v1.CallerList.revoked:type_name -> dona.v1.RevokedIdentity
+	0, // 1: dona.v1.CallerList.plaintext:type_name -> dona.v1.CallerList.Plaintext
+	6, // 2: dona.v1.CallerList.health_requests:type_name -> dona.v1.HealthRequest
+	5, // 3: dona.v1.CallerList.tcp:type_name -> dona.v1.TcpRoles
+	8, // 4: dona.v1.TcpRoles.primaries:type_name -> dona.v1.PrimaryAssignment
+	3, // 5: dona.v1.Sharing.WatchCallers:input_type -> dona.v1.WatchCallersRequest
+	1, // 6: dona.v1.Sharing.ChangeConsumers:input_type -> dona.v1.ChangeConsumersRequest
+	4, // 7: dona.v1.Sharing.WatchCallers:output_type -> dona.v1.CallerList
+	2, // 8: dona.v1.Sharing.ChangeConsumers:output_type -> dona.v1.ChangeConsumersReply
+	7, // [7:9] is the sub-list for method output_type
+	5, // [5:7] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_sharing_proto_init() }
@@ -710,13 +589,14 @@ func file_dona_v1_sharing_proto_init() {
 	if File_dona_v1_sharing_proto != nil {
 		return
 	}
+	file_dona_v1_control_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_sharing_proto_rawDesc), len(file_dona_v1_sharing_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   10,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
