@@ -149,7 +149,7 @@ func hostFile(flag string) func(*sandbox, fragment) {
 		for _, m := range regexp.MustCompile(`\{env: (\w+)\}`).FindAllStringSubmatch(f.text, -1) {
 			s.Export(m[1] + "=" + secret(m[1]))
 		}
-		local := strings.NewReplacer("/etc/dona/", "", "mimir-ca.pem", "other/admin/operator/bundle.pem", "my-check", "webhook")
+		local := strings.NewReplacer("/etc/dona/", "", "mimir-ca.pem", "other/admin/operator/bundle.pem", "my-check", "webhook", "pg-primary", "exec")
 		s.Write("file.yaml", local.Replace(f.text))
 		s.StartHost("--dev " + flag + " file.yaml")
 	}
