@@ -101,7 +101,7 @@ func (e *endpoint) check(f *forward.Forwarder, plugin func(address string) error
 	req := &pluginv1.CheckRequest{Service: "db", EndpointAddress: e.port.Addr().String(), Timeout: durationpb.New(patience)}
 	seen, err := f.Check(e.t.Context(), nil, req, func(_ context.Context, req *pluginv1.CheckRequest) (probe.Observation, error) {
 		if err := plugin(req.EndpointAddress); err != nil {
-			return probe.Observation{Result: failure, Detail: err.Error()}, nil
+			return probe.Observation{Result: failure, Detail: err.Error()}, nil //nolint:nilerr // a failed connection is the result
 		}
 		return probe.Observation{Result: success}, nil
 	})
