@@ -24,6 +24,7 @@ func (m *machine) lockingSession(db *systest.Postgres, name, address string) *sh
 	psql := m.enter + " " + db.Client(address) + "?tcp_user_timeout=5000"
 	m.s.AwaitOutput(psql+` -c "SELECT 'connected'"`, "connected")
 	m.s.Write(name+".sql", fmt.Sprintf(`SET tcp_keepalives_idle = 2; SET tcp_keepalives_interval = 1; SET tcp_keepalives_count = 3;
+SET tcp_user_timeout = 5000; -- keepalives do not start if the cut has dropped the last acknowledgement
 BEGIN;
 SELECT 'locked' FROM stock WHERE name = '%s' FOR UPDATE;
 \! until [ -e cut ]; do sleep 0.1; done
