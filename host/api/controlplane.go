@@ -224,7 +224,7 @@ func (s *ControlPlane) ReportStats(ctx context.Context, batch *donav1.StatsBatch
 			s.Watchers.Confirm(a.Service, by.Name(batch.ReporterId), a.Version)
 			caller := callerledger.Client{Name: by.Name(batch.ReporterId)}
 			s.Presence.Confirm(caller, a.Service, a.Version)
-			s.Presence.ConfirmPrimary(caller, a.Service, primaryEpoch(s.Feeds, a.Service, a.Version))
+			s.confirmPrimary(ctx, caller, a)
 		}
 	}
 	return ack, nil

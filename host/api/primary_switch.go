@@ -1,7 +1,12 @@
 package api
 
 import (
+	"context"
+
+	"github.com/dodona-project/dodona/host/residency/callerledger"
+	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/snapshot"
+	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -13,4 +18,28 @@ func primaryEpoch(feeds *snapshot.Feeds, service string, version uint64) uint64 
 		return 0
 	}
 	return config.GetConnection().GetPrimaryEpoch()
+}
+
+// confirmPrimary records which primary a caller follows. After a failed report, a caller can report to
+// one host and watch another, so this may have to read the store. If that fails, it stays unconfirmed.
+func (s *ControlPlane) confirmPrimary(ctx context.Context, caller callerledger.Client, applied *donav1.AppliedConfig) {
+	if s.Presence.ConfirmPrimary(caller, applied.Service, primaryEpoch(s.Feeds, applied.Service, applied.Version)) {
+		return
+	}
+	var epoch uint64
+	err := s.Store.View(ctx, func(tx store.ReadTx) error {
+		epoch = 0
+		record, err := connections.Load(tx, applied.Service)
+		if err != nil || record.Tcp == nil {
+			return err
+		}
+		head, err := s.Plane.Head(tx, applied.Service)
+		if head.Version == applied.Version {
+			epoch = record.Tcp.Epoch
+		}
+		return err
+	})
+	if err == nil && epoch != 0 {
+		_ = s.Presence.StorePrimary(ctx, caller, applied.Service, epoch)
+	}
 }

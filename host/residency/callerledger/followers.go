@@ -2,6 +2,7 @@ package callerledger
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 
@@ -40,17 +41,38 @@ func Followers(tx store.ReadTx, service string) (followers []Follower, err error
 }
 
 // ConfirmPrimary notes that a client of this host follows a TCP service's primary of an epoch. For
-// an SDK, only c.Name is needed.
-func (t *Tracker) ConfirmPrimary(c Client, service string, epoch uint64) {
+// an SDK, only c.Name is needed. It reports whether the client watches the service here.
+func (t *Tracker) ConfirmPrimary(c Client, service string, epoch uint64) (watches bool) {
 	if t == nil {
-		return
+		return false
 	}
 	key := c.key()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if w, found := t.watchOf(key, service); found && epoch > w.primaryEpoch {
+	w, found := t.watchOf(key, service)
+	if found && epoch > w.primaryEpoch {
 		w.primaryEpoch = epoch
 		t.clients[key].watches[service] = w
 		t.markChanged(key)
 	}
+	return found && w.streams > 0
+}
+
+// StorePrimary is ConfirmPrimary for a client that reports to this host, but watches on another.
+func (t *Tracker) StorePrimary(ctx context.Context, c Client, service string, epoch uint64) error {
+	if t == nil {
+		return nil
+	}
+	return t.update(ctx, func(w *writer) error {
+		stored, err := loadCaller(w.tx, memberOf(c.key()))
+		if err != nil || stored == nil {
+			return err
+		}
+		at := slices.IndexFunc(stored.Watches, func(watch *statev1.CallerWatch) bool { return watch.Service == service })
+		if at < 0 || stored.Watches[at].PrimaryEpoch >= epoch {
+			return nil
+		}
+		stored.Watches[at].PrimaryEpoch = epoch
+		return store.Save(w.tx, callerKey(stored.id), stored.Caller)
+	})
 }

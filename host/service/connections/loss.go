@@ -52,6 +52,11 @@ func (m *Manager) distrust(tx store.Tx, service string, loss time.Time) error {
 	if err != nil || record.Tcp == nil {
 		return corruption.Ignore(err)
 	}
+	// A backup of 0.10.0 opens whole. It may have primaries that an operator could not choose again, and
+	// every later switch has a higher epoch, which callers and ports keep.
+	if record.Tcp.Epoch == 0 && len(record.Tcp.Primaries) > 0 {
+		return nil
+	}
 	ids, err := m.alternatives(tx, service, record.Tcp)
 	if err != nil || len(ids) == 0 || !chosenBefore(record.Tcp, loss) {
 		return corruption.Ignore(err)
