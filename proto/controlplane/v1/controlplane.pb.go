@@ -4615,7 +4615,7 @@ type ListProxiesRequest struct {
 	State         string                 `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
 	PageSize      uint32                 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	PageToken     string                 `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	Query         string                 `protobuf:"bytes,5,opt,name=query,proto3" json:"query,omitempty"` // part of the ID, host:port, egress IP or owner; case-insensitive
+	Query         string                 `protobuf:"bytes,5,opt,name=query,proto3" json:"query,omitempty"` // part of the ID, protocol://host:port, egress IP, owner, upstream or a site that avoids it; case-insensitive
 	Use           ProxyStatus_Use        `protobuf:"varint,6,opt,name=use,proto3,enum=controlplane.v1.ProxyStatus_Use" json:"use,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -1923,7 +1923,10 @@ type EndpointHeartbeat struct {
 	// becomes it. Only the first message counts.
 	FormerId string `protobuf:"bytes,33,opt,name=former_id,json=formerId,proto3" json:"former_id,omitempty"`
 	// The SVID that the endpoint's process presents to other services. Absent = unchanged.
-	Certificate   *OwnCertificate `protobuf:"bytes,34,opt,name=certificate,proto3" json:"certificate,omitempty"`
+	Certificate *OwnCertificate `protobuf:"bytes,34,opt,name=certificate,proto3" json:"certificate,omitempty"`
+	// With mtls: the services whose calls it has rejected by the sharing rule in the last minute, each
+	// with the milliseconds since the latest rejection. At most 32.
+	DeniedCallers map[string]uint32 `protobuf:"bytes,35,rep,name=denied_callers,json=deniedCallers,proto3" json:"denied_callers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2192,6 +2195,13 @@ func (x *EndpointHeartbeat) GetFormerId() string {
 func (x *EndpointHeartbeat) GetCertificate() *OwnCertificate {
 	if x != nil {
 		return x.Certificate
+	}
+	return nil
+}
+
+func (x *EndpointHeartbeat) GetDeniedCallers() map[string]uint32 {
+	if x != nil {
+		return x.DeniedCallers
 	}
 	return nil
 }
@@ -2668,8 +2678,11 @@ type WatchConfigRequest struct {
 	ListenerId       string `protobuf:"bytes,9,opt,name=listener_id,json=listenerId,proto3" json:"listener_id,omitempty"`
 	SupportsPreviews bool   `protobuf:"varint,10,opt,name=supports_previews,json=supportsPreviews,proto3" json:"supports_previews,omitempty"` // the client follows ConfigSnapshot.preview if it proxies requests
 	SendsAccount     bool   `protobuf:"varint,11,opt,name=sends_account,json=sendsAccount,proto3" json:"sends_account,omitempty"`             // see CallAccount
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Whether the client can call this service over mTLS. If not, it gets no endpoint whose port would
+	// refuse it, while there is another. Absent = it can if it presents a workload's identity to the host.
+	SupportsMtls  *bool `protobuf:"varint,12,opt,name=supports_mtls,json=supportsMtls,proto3,oneof" json:"supports_mtls,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WatchConfigRequest) Reset() {
@@ -2775,6 +2788,13 @@ func (x *WatchConfigRequest) GetSupportsPreviews() bool {
 func (x *WatchConfigRequest) GetSendsAccount() bool {
 	if x != nil {
 		return x.SendsAccount
+	}
+	return false
+}
+
+func (x *WatchConfigRequest) GetSupportsMtls() bool {
+	if x != nil && x.SupportsMtls != nil {
+		return *x.SupportsMtls
 	}
 	return false
 }
@@ -3320,12 +3340,15 @@ func (x *LastResort) GetUnchanged() bool {
 }
 
 type LastResortEndpoint struct {
-	state         protoimpl.MessageState   `protogen:"open.v1"`
-	Endpoint      *Endpoint                `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
-	Cause         LastResortEndpoint_Cause `protobuf:"varint,2,opt,name=cause,proto3,enum=dona.v1.LastResortEndpoint_Cause" json:"cause,omitempty"` // skip the endpoint if the value is unknown
-	SilentUnixMs  int64                    `protobuf:"varint,3,opt,name=silent_unix_ms,json=silentUnixMs,proto3" json:"silent_unix_ms,omitempty"`   // SILENT: when the host removed it
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state        protoimpl.MessageState   `protogen:"open.v1"`
+	Endpoint     *Endpoint                `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
+	Cause        LastResortEndpoint_Cause `protobuf:"varint,2,opt,name=cause,proto3,enum=dona.v1.LastResortEndpoint_Cause" json:"cause,omitempty"` // skip the endpoint if the value is unknown
+	SilentUnixMs int64                    `protobuf:"varint,3,opt,name=silent_unix_ms,json=silentUnixMs,proto3" json:"silent_unix_ms,omitempty"`   // SILENT: when the host removed it
+	// SILENT: when the host last found that a caller which gave up on it was merely cut off. Each new
+	// value lets such callers try again.
+	ConfirmedUnixMs int64 `protobuf:"varint,4,opt,name=confirmed_unix_ms,json=confirmedUnixMs,proto3" json:"confirmed_unix_ms,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *LastResortEndpoint) Reset() {
@@ -3375,6 +3398,13 @@ func (x *LastResortEndpoint) GetCause() LastResortEndpoint_Cause {
 func (x *LastResortEndpoint) GetSilentUnixMs() int64 {
 	if x != nil {
 		return x.SilentUnixMs
+	}
+	return 0
+}
+
+func (x *LastResortEndpoint) GetConfirmedUnixMs() int64 {
+	if x != nil {
+		return x.ConfirmedUnixMs
 	}
 	return 0
 }
@@ -5027,19 +5057,20 @@ func (x *RouteWatch) GetInspect() bool {
 
 // A client whose request has just had the symptom sends its next one for that page to the old version.
 type RouteTest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Variant       string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`                               // the new version
-	ReadVariant   string                 `protobuf:"bytes,2,opt,name=read_variant,json=readVariant,proto3" json:"read_variant,omitempty"`    // gets GET and HEAD requests, even if it is quarantined
-	WriteVariant  string                 `protobuf:"bytes,3,opt,name=write_variant,json=writeVariant,proto3" json:"write_variant,omitempty"` // gets the others; empty = they are not moved
-	Route         uint32                 `protobuf:"fixed32,4,opt,name=route,proto3" json:"route,omitempty"`                                 // a hash; 0 = any
-	Query         uint32                 `protobuf:"fixed32,5,opt,name=query,proto3" json:"query,omitempty"`                                 // the sum of CallSample.query and handler; 1 = neither, and 0 = any
-	Symptom       string                 `protobuf:"bytes,6,opt,name=symptom,proto3" json:"symptom,omitempty"`
-	Statuses      []uint32               `protobuf:"varint,7,rep,packed,name=statuses,proto3" json:"statuses,omitempty"`                         // HTTP statuses that also have the symptom
-	UntilUnix     int64                  `protobuf:"varint,8,opt,name=until_unix,json=untilUnix,proto3" json:"until_unix,omitempty"`             // the test ends then, even without a host
-	OnlyReturning bool                   `protobuf:"varint,9,opt,name=only_returning,json=onlyReturning,proto3" json:"only_returning,omitempty"` // only for clients that used the site before the release
-	Accepted      []string               `protobuf:"bytes,10,rep,name=accepted,proto3" json:"accepted,omitempty"`                                // differences that are not tested, as in RehearsalSettings
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state                  protoimpl.MessageState `protogen:"open.v1"`
+	Variant                string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`                               // the new version
+	ReadVariant            string                 `protobuf:"bytes,2,opt,name=read_variant,json=readVariant,proto3" json:"read_variant,omitempty"`    // gets GET and HEAD requests, even if it is quarantined
+	WriteVariant           string                 `protobuf:"bytes,3,opt,name=write_variant,json=writeVariant,proto3" json:"write_variant,omitempty"` // gets the others; empty = they are not moved
+	Route                  uint32                 `protobuf:"fixed32,4,opt,name=route,proto3" json:"route,omitempty"`                                 // a hash; 0 = any
+	Query                  uint32                 `protobuf:"fixed32,5,opt,name=query,proto3" json:"query,omitempty"`                                 // the sum of CallSample.query and handler; 1 = neither, and 0 = any
+	Symptom                string                 `protobuf:"bytes,6,opt,name=symptom,proto3" json:"symptom,omitempty"`
+	Statuses               []uint32               `protobuf:"varint,7,rep,packed,name=statuses,proto3" json:"statuses,omitempty"`                                                       // HTTP statuses that also have the symptom
+	UntilUnix              int64                  `protobuf:"varint,8,opt,name=until_unix,json=untilUnix,proto3" json:"until_unix,omitempty"`                                           // the test ends then, even without a host
+	OnlyReturning          bool                   `protobuf:"varint,9,opt,name=only_returning,json=onlyReturning,proto3" json:"only_returning,omitempty"`                               // only for clients that used the site before the release
+	Accepted               []string               `protobuf:"bytes,10,rep,name=accepted,proto3" json:"accepted,omitempty"`                                                              // differences that are not tested, as in RehearsalSettings
+	OnlyWithoutCredentials bool                   `protobuf:"varint,11,opt,name=only_without_credentials,json=onlyWithoutCredentials,proto3" json:"only_without_credentials,omitempty"` // only for requests with CallSample.without_credentials
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
 }
 
 func (x *RouteTest) Reset() {
@@ -5140,6 +5171,13 @@ func (x *RouteTest) GetAccepted() []string {
 		return x.Accepted
 	}
 	return nil
+}
+
+func (x *RouteTest) GetOnlyWithoutCredentials() bool {
+	if x != nil {
+		return x.OnlyWithoutCredentials
+	}
+	return false
 }
 
 // Asks proxies to report the pages that visitors use, and to get second opinions.
@@ -5570,8 +5608,12 @@ type RoutingProblems struct {
 	Unroutable      uint32                 `protobuf:"varint,2,opt,name=unroutable,proto3" json:"unroutable,omitempty"`                                 // requests for which it had no endpoint, no snapshot or no resources to connect
 	ClosedEndpoints []string               `protobuf:"bytes,3,rep,name=closed_endpoints,json=closedEndpoints,proto3" json:"closed_endpoints,omitempty"` // IDs of silent endpoints that refused a connection; at most 256
 	Certificates    []*CertificateProblem  `protobuf:"bytes,4,rep,name=certificates,proto3" json:"certificates,omitempty"`                              // at most 20 raise an alarm, for a minute after the last report
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// IDs of silent plaintext endpoints: those to which the caller has failed to connect for a minute,
+	// and those that have just accepted a connection. Each list has at most 256.
+	UnreachableEndpoints []string `protobuf:"bytes,5,rep,name=unreachable_endpoints,json=unreachableEndpoints,proto3" json:"unreachable_endpoints,omitempty"`
+	ReachableEndpoints   []string `protobuf:"bytes,6,rep,name=reachable_endpoints,json=reachableEndpoints,proto3" json:"reachable_endpoints,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *RoutingProblems) Reset() {
@@ -5628,6 +5670,20 @@ func (x *RoutingProblems) GetClosedEndpoints() []string {
 func (x *RoutingProblems) GetCertificates() []*CertificateProblem {
 	if x != nil {
 		return x.Certificates
+	}
+	return nil
+}
+
+func (x *RoutingProblems) GetUnreachableEndpoints() []string {
+	if x != nil {
+		return x.UnreachableEndpoints
+	}
+	return nil
+}
+
+func (x *RoutingProblems) GetReachableEndpoints() []string {
+	if x != nil {
+		return x.ReachableEndpoints
 	}
 	return nil
 }
@@ -7404,13 +7460,16 @@ type RolloutStatus struct {
 	AfterPromotion     *AfterPromotionStatus  `protobuf:"bytes,33,opt,name=after_promotion,json=afterPromotion,proto3" json:"after_promotion,omitempty"`                // set once checks with after_promotion_seconds have begun
 	EndedUnix          int64                  `protobuf:"varint,34,opt,name=ended_unix,json=endedUnix,proto3" json:"ended_unix,omitempty"`                              // 0 while it is in progress
 	Summary            *ReleaseSummary        `protobuf:"bytes,35,opt,name=summary,proto3" json:"summary,omitempty"`
-	Cause              RolloutStatus_Cause    `protobuf:"varint,36,opt,name=cause,proto3,enum=dona.v1.RolloutStatus_Cause" json:"cause,omitempty"`    // the fact that reason describes
-	BreachedCheck      string                 `protobuf:"bytes,37,opt,name=breached_check,json=breachedCheck,proto3" json:"breached_check,omitempty"` // the name of the check that caused a rollback, if one did
-	TypedWarnings      []*Alert               `protobuf:"bytes,38,rep,name=typed_warnings,json=typedWarnings,proto3" json:"typed_warnings,omitempty"` // one for each of warnings, in the same order
-	TypedAlarms        []*Alert               `protobuf:"bytes,39,rep,name=typed_alarms,json=typedAlarms,proto3" json:"typed_alarms,omitempty"`       // one for alarm, and one for a promoted variant that is failing
-	Tests              *TestSummary           `protobuf:"bytes,40,opt,name=tests,proto3" json:"tests,omitempty"`                                      // set if the rollout has the check of the canary's own tests
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// How it ended, for a history. Unlike the summary's headline, it does not follow the service's
+	// health. Empty while it is in progress.
+	Outcome       string              `protobuf:"bytes,41,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	Cause         RolloutStatus_Cause `protobuf:"varint,36,opt,name=cause,proto3,enum=dona.v1.RolloutStatus_Cause" json:"cause,omitempty"`    // the fact that reason describes
+	BreachedCheck string              `protobuf:"bytes,37,opt,name=breached_check,json=breachedCheck,proto3" json:"breached_check,omitempty"` // the name of the check that caused a rollback, if one did
+	TypedWarnings []*Alert            `protobuf:"bytes,38,rep,name=typed_warnings,json=typedWarnings,proto3" json:"typed_warnings,omitempty"` // one for each of warnings, in the same order
+	TypedAlarms   []*Alert            `protobuf:"bytes,39,rep,name=typed_alarms,json=typedAlarms,proto3" json:"typed_alarms,omitempty"`       // one for alarm, and one for a promoted variant that is failing
+	Tests         *TestSummary        `protobuf:"bytes,40,opt,name=tests,proto3" json:"tests,omitempty"`                                      // set if the rollout has the check of the canary's own tests
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RolloutStatus) Reset() {
@@ -7686,6 +7745,13 @@ func (x *RolloutStatus) GetSummary() *ReleaseSummary {
 		return x.Summary
 	}
 	return nil
+}
+
+func (x *RolloutStatus) GetOutcome() string {
+	if x != nil {
+		return x.Outcome
+	}
+	return ""
 }
 
 func (x *RolloutStatus) GetCause() RolloutStatus_Cause {
@@ -8813,8 +8879,10 @@ type SetIngressRequest struct {
 	Service        string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	Host           string                 `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
 	PathPrefix     string                 `protobuf:"bytes,3,opt,name=path_prefix,json=pathPrefix,proto3" json:"path_prefix,omitempty"`
-	AllowedRegions []string               `protobuf:"bytes,4,rep,name=allowed_regions,json=allowedRegions,proto3" json:"allowed_regions,omitempty"`
+	AllowedRegions []string               `protobuf:"bytes,4,rep,name=allowed_regions,json=allowedRegions,proto3" json:"allowed_regions,omitempty"` // empty = keep the rule's regions
 	Delete         bool                   `protobuf:"varint,5,opt,name=delete,proto3" json:"delete,omitempty"`
+	ClearRegions   bool                   `protobuf:"varint,6,opt,name=clear_regions,json=clearRegions,proto3" json:"clear_regions,omitempty"` // allow every region
+	Force          bool                   `protobuf:"varint,7,opt,name=force,proto3" json:"force,omitempty"`                                   // apply the change even if it cuts off a connected proxy
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -8884,13 +8952,29 @@ func (x *SetIngressRequest) GetDelete() bool {
 	return false
 }
 
+func (x *SetIngressRequest) GetClearRegions() bool {
+	if x != nil {
+		return x.ClearRegions
+	}
+	return false
+}
+
+func (x *SetIngressRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
 type SetSharedServiceRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Service        string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	Consumers      []string               `protobuf:"bytes,2,rep,name=consumers,proto3" json:"consumers,omitempty"` // service names, "*" or both; only the named ones receive server-only flags
-	AllowedRegions []string               `protobuf:"bytes,3,rep,name=allowed_regions,json=allowedRegions,proto3" json:"allowed_regions,omitempty"`
+	Consumers      []string               `protobuf:"bytes,2,rep,name=consumers,proto3" json:"consumers,omitempty"`                                 // service names, "*" or both; only the named ones receive server-only flags
+	AllowedRegions []string               `protobuf:"bytes,3,rep,name=allowed_regions,json=allowedRegions,proto3" json:"allowed_regions,omitempty"` // empty = keep the rule's regions
 	Delete         bool                   `protobuf:"varint,4,opt,name=delete,proto3" json:"delete,omitempty"`
-	Nobody         bool                   `protobuf:"varint,5,opt,name=nobody,proto3" json:"nobody,omitempty"` // consumers is empty on purpose
+	Nobody         bool                   `protobuf:"varint,5,opt,name=nobody,proto3" json:"nobody,omitempty"`                                 // consumers is empty on purpose
+	ClearRegions   bool                   `protobuf:"varint,6,opt,name=clear_regions,json=clearRegions,proto3" json:"clear_regions,omitempty"` // allow every region
+	Force          bool                   `protobuf:"varint,7,opt,name=force,proto3" json:"force,omitempty"`                                   // apply the change even if it cuts off a connected caller
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -8960,6 +9044,20 @@ func (x *SetSharedServiceRequest) GetNobody() bool {
 	return false
 }
 
+func (x *SetSharedServiceRequest) GetClearRegions() bool {
+	if x != nil {
+		return x.ClearRegions
+	}
+	return false
+}
+
+func (x *SetSharedServiceRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
 // Absent or empty fields keep their values.
 type SetServicePolicyRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -8979,8 +9077,8 @@ type SetServicePolicyRequest struct {
 	ClearReporters    bool             `protobuf:"varint,12,opt,name=clear_reporters,json=clearReporters,proto3" json:"clear_reporters,omitempty"`                  // count the reports of all callers
 	UpstreamTimeoutMs *uint32          `protobuf:"varint,13,opt,name=upstream_timeout_ms,json=upstreamTimeoutMs,proto3,oneof" json:"upstream_timeout_ms,omitempty"` // how long dona proxy waits for an endpoint, at most 24 h; 0 = the proxy's default
 	CrossBoundary     *bool            `protobuf:"varint,14,opt,name=cross_boundary,json=crossBoundary,proto3,oneof" json:"cross_boundary,omitempty"`               // callers inside a boundary may use endpoints outside it; requires the admin role
-	// Whether the service accepts plaintext; requires the admin role. False is rejected while an endpoint
-	// that has traffic lacks mTLS.
+	// True lets the service's mTLS ports accept plaintext. False also keeps all traffic from endpoints without
+	// mTLS, and is rejected while one of them has traffic. Requires the admin role.
 	Plaintext *bool `protobuf:"varint,15,opt,name=plaintext,proto3,oneof" json:"plaintext,omitempty"`
 	// The ID of the endpoint of a TCP service that gets the connections of the callers in its boundary,
 	// and of the other callers of the endpoint that it replaces.
@@ -8990,6 +9088,7 @@ type SetServicePolicyRequest struct {
 	PrimaryFor string `protobuf:"bytes,17,opt,name=primary_for,json=primaryFor,proto3" json:"primary_for,omitempty"`
 	// Whether the primary of a TCP service is the one endpoint that passes its probe; requires the admin role.
 	PrimaryByProbe *bool `protobuf:"varint,18,opt,name=primary_by_probe,json=primaryByProbe,proto3,oneof" json:"primary_by_probe,omitempty"`
+	Force          bool  `protobuf:"varint,19,opt,name=force,proto3" json:"force,omitempty"` // apply the change even if it cuts off a connected caller
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -9146,6 +9245,13 @@ func (x *SetServicePolicyRequest) GetPrimaryFor() string {
 func (x *SetServicePolicyRequest) GetPrimaryByProbe() bool {
 	if x != nil && x.PrimaryByProbe != nil {
 		return *x.PrimaryByProbe
+	}
+	return false
+}
+
+func (x *SetServicePolicyRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
 	}
 	return false
 }
@@ -9393,8 +9499,9 @@ func (x *StatusReply) GetTraffic() *TrafficSplit {
 
 // How callers connect to a service, beyond what its snapshot shows.
 type ConnectionStatus struct {
-	state             protoimpl.MessageState `protogen:"open.v1"`
-	PlaintextAccepted bool                   `protobuf:"varint,1,opt,name=plaintext_accepted,json=plaintextAccepted,proto3" json:"plaintext_accepted,omitempty"`
+	state                protoimpl.MessageState `protogen:"open.v1"`
+	PlaintextAccepted    bool                   `protobuf:"varint,1,opt,name=plaintext_accepted,json=plaintextAccepted,proto3" json:"plaintext_accepted,omitempty"`             // endpoints without mTLS may serve
+	PortsAcceptPlaintext bool                   `protobuf:"varint,21,opt,name=ports_accept_plaintext,json=portsAcceptPlaintext,proto3" json:"ports_accept_plaintext,omitempty"` // the mTLS ports admit callers without a certificate
 	// The callers that its mTLS endpoints have served without mTLS in the last day, the latest first.
 	PlaintextCallers     []*PlaintextCaller `protobuf:"bytes,2,rep,name=plaintext_callers,json=plaintextCallers,proto3" json:"plaintext_callers,omitempty"`
 	MorePlaintextCallers bool               `protobuf:"varint,3,opt,name=more_plaintext_callers,json=morePlaintextCallers,proto3" json:"more_plaintext_callers,omitempty"` // the list was full
@@ -9445,6 +9552,13 @@ func (*ConnectionStatus) Descriptor() ([]byte, []int) {
 func (x *ConnectionStatus) GetPlaintextAccepted() bool {
 	if x != nil {
 		return x.PlaintextAccepted
+	}
+	return false
+}
+
+func (x *ConnectionStatus) GetPortsAcceptPlaintext() bool {
+	if x != nil {
+		return x.PortsAcceptPlaintext
 	}
 	return false
 }
@@ -10416,7 +10530,7 @@ type ServicePolicy struct {
 	Reporters          []string               `protobuf:"bytes,9,rep,name=reporters,proto3" json:"reporters,omitempty"`                                              // the caller services whose reports count toward rollouts; empty = all
 	UpstreamTimeoutMs  uint32                 `protobuf:"varint,10,opt,name=upstream_timeout_ms,json=upstreamTimeoutMs,proto3" json:"upstream_timeout_ms,omitempty"` // how long dona proxy waits for an endpoint; 0 = the proxy's default
 	CrossBoundary      bool                   `protobuf:"varint,11,opt,name=cross_boundary,json=crossBoundary,proto3" json:"cross_boundary,omitempty"`               // callers inside a boundary may use endpoints outside it
-	Plaintext          *bool                  `protobuf:"varint,12,opt,name=plaintext,proto3,oneof" json:"plaintext,omitempty"`                                      // whether the service accepts plaintext; absent until it has mTLS or an admin sets it
+	Plaintext          *bool                  `protobuf:"varint,12,opt,name=plaintext,proto3,oneof" json:"plaintext,omitempty"`                                      // whether its mTLS ports accept plaintext; absent while they do not, and endpoints without mTLS may serve
 	PrimaryByProbe     bool                   `protobuf:"varint,13,opt,name=primary_by_probe,json=primaryByProbe,proto3" json:"primary_by_probe,omitempty"`          // the primary of a TCP service is the one endpoint that passes its probe
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
@@ -10816,8 +10930,10 @@ func (x *WatchIngressRequest) GetCallerRegion() string {
 }
 
 type IngressRules struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Rules         []*Ingress             `protobuf:"bytes,1,rep,name=rules,proto3" json:"rules,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A rule that the caller may not use has only its host and path_prefix, and the reserved service
+	// "dona-hidden-route". Its requests must fail, and never go to the service of a broader rule.
+	Rules         []*Ingress `protobuf:"bytes,1,rep,name=rules,proto3" json:"rules,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12420,13 +12536,16 @@ type CallSample struct {
 	Test            bool           `protobuf:"varint,26,opt,name=test,proto3" json:"test,omitempty"`               // the old version got the request, or a copy of it, because the client had failed on the new one
 	// With RouteWatch: the call is not part of the statistics. It is a copy, a server action that may
 	// belong to another variant's page, or an item of StatsBatch.abandoned, with the code "abandoned".
-	Uncounted     bool                `protobuf:"varint,27,opt,name=uncounted,proto3" json:"uncounted,omitempty"`
-	SharedRoute   bool                `protobuf:"varint,28,opt,name=shared_route,json=sharedRoute,proto3" json:"shared_route,omitempty"` // with RehearsalSettings: two clients have used the route, so its name may be stored
-	Shapes        []*ShapeObservation `protobuf:"bytes,29,rep,name=shapes,proto3" json:"shapes,omitempty"`                               // with RouteWatch.inspect; at most 64
-	Repetition    bool                `protobuf:"varint,30,opt,name=repetition,proto3" json:"repetition,omitempty"`                      // the proxy sent a failed read to the same variant again; always uncounted
-	OwnPage       bool                `protobuf:"varint,31,opt,name=own_page,json=ownPage,proto3" json:"own_page,omitempty"`             // the request does not come from an open page of another variant
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Uncounted   bool                `protobuf:"varint,27,opt,name=uncounted,proto3" json:"uncounted,omitempty"`
+	SharedRoute bool                `protobuf:"varint,28,opt,name=shared_route,json=sharedRoute,proto3" json:"shared_route,omitempty"` // with RehearsalSettings: two clients have used the route, so its name may be stored
+	Shapes      []*ShapeObservation `protobuf:"bytes,29,rep,name=shapes,proto3" json:"shapes,omitempty"`                               // with RouteWatch.inspect; at most 64
+	Repetition  bool                `protobuf:"varint,30,opt,name=repetition,proto3" json:"repetition,omitempty"`                      // the proxy sent a failed read to the same variant again; always uncounted
+	OwnPage     bool                `protobuf:"varint,31,opt,name=own_page,json=ownPage,proto3" json:"own_page,omitempty"`             // the request does not come from an open page of another variant
+	// The caller has seen the request, and found nothing by which the application could know its user,
+	// such as a cookie or a token. Unless it is set, a 4xx response may be a security fix.
+	WithoutCredentials bool `protobuf:"varint,32,opt,name=without_credentials,json=withoutCredentials,proto3" json:"without_credentials,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *CallSample) Reset() {
@@ -12676,6 +12795,13 @@ func (x *CallSample) GetOwnPage() bool {
 	return false
 }
 
+func (x *CallSample) GetWithoutCredentials() bool {
+	if x != nil {
+		return x.WithoutCredentials
+	}
+	return false
+}
+
 // A part of the old version's responses that the new version has never returned.
 type ShapeChange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -12819,15 +12945,18 @@ func (x *ShapeObservation) GetUsualRate() float32 {
 // The results of one suite on both variants: at most 10,000 tests, and 1 MiB.
 type TestResults struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// On stable, then on the canary. If a test has regressed, on both again. A run with a problem is the
-	// last one, and so is a run on stable in which no test passed.
+	// On stable, then on the canary. If that round would stop the release, on both again. A run with a
+	// problem is the last one, and so is a first run in which no test passed.
 	Runs  []*TestRun  `protobuf:"bytes,1,rep,name=runs,proto3" json:"runs,omitempty"`
 	Tests []*TestCase `protobuf:"bytes,2,rep,name=tests,proto3" json:"tests,omitempty"` // every test of any run, in the order first seen
-	// The failure message of the first regression that has one, or what explains a run's problem. It is
+	// The message of the first test that stops the release, or what explains a run's problem. It is
 	// untrusted text of at most 2,048 bytes, with secrets masked, and may have several lines. A plugin
 	// must keep it out of its detail and evidence, which enter the audit log.
-	Message       string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
-	MessageTest   string `protobuf:"bytes,4,opt,name=message_test,json=messageTest,proto3" json:"message_test,omitempty"` // the test that message is from, as "SUITE > NAME"; empty if there is none
+	Message     string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	MessageTest string `protobuf:"bytes,4,opt,name=message_test,json=messageTest,proto3" json:"message_test,omitempty"` // the test that message is from, as "SUITE > NAME"; empty if there is none
+	// The first reason that a report gives for a test that no run has executed. It is one line of at
+	// most 200 bytes, and as untrusted as message.
+	SkipReason    string `protobuf:"bytes,5,opt,name=skip_reason,json=skipReason,proto3" json:"skip_reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12890,11 +13019,18 @@ func (x *TestResults) GetMessageTest() string {
 	return ""
 }
 
+func (x *TestResults) GetSkipReason() string {
+	if x != nil {
+		return x.SkipReason
+	}
+	return ""
+}
+
 // One execution of the test command against one variant.
 type TestRun struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Problem       TestRun_Problem        `protobuf:"varint,1,opt,name=problem,proto3,enum=dona.v1.TestRun_Problem" json:"problem,omitempty"`
-	ExitCode      int32                  `protobuf:"varint,2,opt,name=exit_code,json=exitCode,proto3" json:"exit_code,omitempty"` // decides nothing; -1 = it did not exit by itself
+	ExitCode      int32                  `protobuf:"varint,2,opt,name=exit_code,json=exitCode,proto3" json:"exit_code,omitempty"` // -1 = it did not exit by itself
 	Requests      uint32                 `protobuf:"varint,3,opt,name=requests,proto3" json:"requests,omitempty"`                 // that the command sent to the variant
 	DurationMs    uint32                 `protobuf:"varint,4,opt,name=duration_ms,json=durationMs,proto3" json:"duration_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -12960,12 +13096,15 @@ func (x *TestRun) GetDurationMs() uint32 {
 }
 
 type TestCase struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Suite         string                 `protobuf:"bytes,1,opt,name=suite,proto3" json:"suite,omitempty"`                                             // one line of at most 100 bytes; may be empty
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`                                               // one line of at most 150 bytes. A name that repeats in its suite gets " #2" and so on.
-	Outcomes      []TestCase_Outcome     `protobuf:"varint,3,rep,packed,name=outcomes,proto3,enum=dona.v1.TestCase_Outcome" json:"outcomes,omitempty"` // one for each of TestResults.runs
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Suite    string                 `protobuf:"bytes,1,opt,name=suite,proto3" json:"suite,omitempty"`                                             // one line of at most 100 bytes; may be empty
+	Name     string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`                                               // one line of at most 150 bytes. A name that repeats in its suite gets " #2" and so on.
+	Outcomes []TestCase_Outcome     `protobuf:"varint,3,rep,packed,name=outcomes,proto3,enum=dona.v1.TestCase_Outcome" json:"outcomes,omitempty"` // one for each of TestResults.runs
+	// The first run's OUTCOME_FAILED is an error, as in the test's set-up, and not a failed assertion.
+	// It does not excuse a failure on the canary.
+	ErrorInFirstRun bool `protobuf:"varint,4,opt,name=error_in_first_run,json=errorInFirstRun,proto3" json:"error_in_first_run,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *TestCase) Reset() {
@@ -13019,25 +13158,40 @@ func (x *TestCase) GetOutcomes() []TestCase_Outcome {
 	return nil
 }
 
+func (x *TestCase) GetErrorInFirstRun() bool {
+	if x != nil {
+		return x.ErrorInFirstRun
+	}
+	return false
+}
+
 // What a rollout shows of its tests. Until there are results, it is empty. Names are "SUITE > NAME",
 // and each list has at most the first 100.
 type TestSummary struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Passed          uint32                 `protobuf:"varint,1,opt,name=passed,proto3" json:"passed,omitempty"` // on both variants
 	RegressionCount uint32                 `protobuf:"varint,2,opt,name=regression_count,json=regressionCount,proto3" json:"regression_count,omitempty"`
-	Regressions     []string               `protobuf:"bytes,3,rep,name=regressions,proto3" json:"regressions,omitempty"` // they pass on stable, and repeatedly do not on the canary
-	FailingCount    uint32                 `protobuf:"varint,4,opt,name=failing_count,json=failingCount,proto3" json:"failing_count,omitempty"`
-	Failing         []string               `protobuf:"bytes,5,rep,name=failing,proto3" json:"failing,omitempty"` // they fail on both variants
-	FlakyCount      uint32                 `protobuf:"varint,6,opt,name=flaky_count,json=flakyCount,proto3" json:"flaky_count,omitempty"`
-	Flaky           []string               `protobuf:"bytes,7,rep,name=flaky,proto3" json:"flaky,omitempty"`     // they regressed in only one of two rounds
-	Message         string                 `protobuf:"bytes,8,opt,name=message,proto3" json:"message,omitempty"` // see TestResults.message; it is in no audit entry or notification
-	MessageTest     string                 `protobuf:"bytes,9,opt,name=message_test,json=messageTest,proto3" json:"message_test,omitempty"`
-	UnmatchedCount  uint32                 `protobuf:"varint,10,opt,name=unmatched_count,json=unmatchedCount,proto3" json:"unmatched_count,omitempty"`
-	Unmatched       []string               `protobuf:"bytes,11,rep,name=unmatched,proto3" json:"unmatched,omitempty"` // they fail on the canary, and did not run on stable
-	AmbiguousCount  uint32                 `protobuf:"varint,12,opt,name=ambiguous_count,json=ambiguousCount,proto3" json:"ambiguous_count,omitempty"`
-	Ambiguous       []string               `protobuf:"bytes,13,rep,name=ambiguous,proto3" json:"ambiguous,omitempty"` // they do not pass, and share their name with a test that does
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// They passed in stable's first run and never on the canary, which stops the release. "(the test
+	// command)" stands for an exit code that no failing test explains.
+	Regressions    []string `protobuf:"bytes,3,rep,name=regressions,proto3" json:"regressions,omitempty"`
+	FailingCount   uint32   `protobuf:"varint,4,opt,name=failing_count,json=failingCount,proto3" json:"failing_count,omitempty"`
+	Failing        []string `protobuf:"bytes,5,rep,name=failing,proto3" json:"failing,omitempty"` // they never pass on the canary, and stable's first run failed them too
+	FlakyCount     uint32   `protobuf:"varint,6,opt,name=flaky_count,json=flakyCount,proto3" json:"flaky_count,omitempty"`
+	Flaky          []string `protobuf:"bytes,7,rep,name=flaky,proto3" json:"flaky,omitempty"`     // they passed in one of two runs on the canary
+	Message        string   `protobuf:"bytes,8,opt,name=message,proto3" json:"message,omitempty"` // see TestResults.message; it is in no audit entry or notification
+	MessageTest    string   `protobuf:"bytes,9,opt,name=message_test,json=messageTest,proto3" json:"message_test,omitempty"`
+	UnmatchedCount uint32   `protobuf:"varint,10,opt,name=unmatched_count,json=unmatchedCount,proto3" json:"unmatched_count,omitempty"`
+	// They fail on the canary, and were absent, skipped or had an error in stable's first run. That
+	// stops the release too.
+	Unmatched      []string `protobuf:"bytes,11,rep,name=unmatched,proto3" json:"unmatched,omitempty"`
+	AmbiguousCount uint32   `protobuf:"varint,12,opt,name=ambiguous_count,json=ambiguousCount,proto3" json:"ambiguous_count,omitempty"`
+	Ambiguous      []string `protobuf:"bytes,13,rep,name=ambiguous,proto3" json:"ambiguous,omitempty"` // they do not pass, and share their name with a test that does
+	SkippedCount   uint32   `protobuf:"varint,14,opt,name=skipped_count,json=skippedCount,proto3" json:"skipped_count,omitempty"`
+	Skipped        []string `protobuf:"bytes,15,rep,name=skipped,proto3" json:"skipped,omitempty"`                         // no run has executed them
+	SkipReason     string   `protobuf:"bytes,16,opt,name=skip_reason,json=skipReason,proto3" json:"skip_reason,omitempty"` // see TestResults.skip_reason; it is in no audit entry or notification
+	Accepted       []string `protobuf:"bytes,17,rep,name=accepted,proto3" json:"accepted,omitempty"`                       // those of regressions and unmatched that are accepted, and so stop nothing
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *TestSummary) Reset() {
@@ -13161,6 +13315,34 @@ func (x *TestSummary) GetAmbiguous() []string {
 	return nil
 }
 
+func (x *TestSummary) GetSkippedCount() uint32 {
+	if x != nil {
+		return x.SkippedCount
+	}
+	return 0
+}
+
+func (x *TestSummary) GetSkipped() []string {
+	if x != nil {
+		return x.Skipped
+	}
+	return nil
+}
+
+func (x *TestSummary) GetSkipReason() string {
+	if x != nil {
+		return x.SkipReason
+	}
+	return ""
+}
+
+func (x *TestSummary) GetAccepted() []string {
+	if x != nil {
+		return x.Accepted
+	}
+	return nil
+}
+
 type TrafficSplit_Boundary struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -13171,7 +13353,7 @@ type TrafficSplit_Boundary struct {
 
 func (x *TrafficSplit_Boundary) Reset() {
 	*x = TrafficSplit_Boundary{}
-	mi := &file_dona_v1_control_proto_msgTypes[120]
+	mi := &file_dona_v1_control_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13183,7 +13365,7 @@ func (x *TrafficSplit_Boundary) String() string {
 func (*TrafficSplit_Boundary) ProtoMessage() {}
 
 func (x *TrafficSplit_Boundary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[120]
+	mi := &file_dona_v1_control_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13224,7 +13406,7 @@ type ReleaseSummary_Evidence struct {
 
 func (x *ReleaseSummary_Evidence) Reset() {
 	*x = ReleaseSummary_Evidence{}
-	mi := &file_dona_v1_control_proto_msgTypes[121]
+	mi := &file_dona_v1_control_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13236,7 +13418,7 @@ func (x *ReleaseSummary_Evidence) String() string {
 func (*ReleaseSummary_Evidence) ProtoMessage() {}
 
 func (x *ReleaseSummary_Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[121]
+	mi := &file_dona_v1_control_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13286,7 +13468,7 @@ type ReleaseSummary_Action struct {
 
 func (x *ReleaseSummary_Action) Reset() {
 	*x = ReleaseSummary_Action{}
-	mi := &file_dona_v1_control_proto_msgTypes[122]
+	mi := &file_dona_v1_control_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13298,7 +13480,7 @@ func (x *ReleaseSummary_Action) String() string {
 func (*ReleaseSummary_Action) ProtoMessage() {}
 
 func (x *ReleaseSummary_Action) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[122]
+	mi := &file_dona_v1_control_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13354,7 +13536,8 @@ var File_dona_v1_control_proto protoreflect.FileDescriptor
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a google/protobuf/field_mask.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
-	"\x05Empty\"\xd7\t\n" +
+	"\x05Empty\"\xef\n" +
+	"\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
@@ -13393,10 +13576,14 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\areplica\x18\x1f \x01(\bR\areplica\x12G\n" +
 	"\x11applied_primaries\x18  \x01(\v2\x1a.dona.v1.PrimaryAssignmentR\x10appliedPrimaries\x12\x1b\n" +
 	"\tformer_id\x18! \x01(\tR\bformerId\x129\n" +
-	"\vcertificate\x18\" \x01(\v2\x17.dona.v1.OwnCertificateR\vcertificate\x1a9\n" +
+	"\vcertificate\x18\" \x01(\v2\x17.dona.v1.OwnCertificateR\vcertificate\x12T\n" +
+	"\x0edenied_callers\x18# \x03(\v2-.dona.v1.EndpointHeartbeat.DeniedCallersEntryR\rdeniedCallers\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a@\n" +
+	"\x12DeniedCallersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01B\x0f\n" +
 	"\r_bake_secondsB\n" +
 	"\n" +
 	"\b_inspect\"K\n" +
@@ -13434,7 +13621,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\blease_id\x18\x01 \x01(\tR\aleaseId\x12\x1e\n" +
 	"\n" +
 	"heartbeats\x18\x02 \x01(\x04R\n" +
-	"heartbeats\"\x9a\x03\n" +
+	"heartbeats\"\xd6\x03\n" +
 	"\x12WatchConfigRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1b\n" +
 	"\tclient_id\x18\x02 \x01(\tR\bclientId\x12!\n" +
@@ -13448,7 +13635,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"listenerId\x12+\n" +
 	"\x11supports_previews\x18\n" +
 	" \x01(\bR\x10supportsPreviews\x12#\n" +
-	"\rsends_account\x18\v \x01(\bR\fsendsAccount\"\xef\t\n" +
+	"\rsends_account\x18\v \x01(\bR\fsendsAccount\x12(\n" +
+	"\rsupports_mtls\x18\f \x01(\bH\x00R\fsupportsMtls\x88\x01\x01B\x10\n" +
+	"\x0e_supports_mtls\"\xef\t\n" +
 	"\x0eConfigSnapshot\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12/\n" +
@@ -13519,11 +13708,12 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\tendpoints\x18\x02 \x03(\v2\x1b.dona.v1.LastResortEndpointR\tendpoints\x120\n" +
 	"\aweights\x18\x03 \x03(\v2\x16.dona.v1.VariantWeightR\aweights\x12\x16\n" +
 	"\x06canary\x18\x04 \x01(\tR\x06canary\x12\x1c\n" +
-	"\tunchanged\x18\x05 \x01(\bR\tunchanged\"\x80\x02\n" +
+	"\tunchanged\x18\x05 \x01(\bR\tunchanged\"\xac\x02\n" +
 	"\x12LastResortEndpoint\x12-\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x127\n" +
 	"\x05cause\x18\x02 \x01(\x0e2!.dona.v1.LastResortEndpoint.CauseR\x05cause\x12$\n" +
-	"\x0esilent_unix_ms\x18\x03 \x01(\x03R\fsilentUnixMs\"\\\n" +
+	"\x0esilent_unix_ms\x18\x03 \x01(\x03R\fsilentUnixMs\x12*\n" +
+	"\x11confirmed_unix_ms\x18\x04 \x01(\x03R\x0fconfirmedUnixMs\"\\\n" +
 	"\x05Cause\x12\x15\n" +
 	"\x11CAUSE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fCAUSE_UNHEALTHY\x10\x01\x12\x15\n" +
@@ -13731,7 +13921,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0ecovers_untried\x18\x02 \x01(\bR\rcoversUntried\x12#\n" +
 	"\rworked_routes\x18\x03 \x03(\aR\fworkedRoutes\x12%\n" +
 	"\x0eunnamed_routes\x18\x04 \x03(\aR\runnamedRoutes\x12\x18\n" +
-	"\ainspect\x18\x05 \x01(\bR\ainspect\"\xb1\x02\n" +
+	"\ainspect\x18\x05 \x01(\bR\ainspect\"\xeb\x02\n" +
 	"\tRouteTest\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12!\n" +
 	"\fread_variant\x18\x02 \x01(\tR\vreadVariant\x12#\n" +
@@ -13744,7 +13934,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"until_unix\x18\b \x01(\x03R\tuntilUnix\x12%\n" +
 	"\x0eonly_returning\x18\t \x01(\bR\ronlyReturning\x12\x1a\n" +
 	"\baccepted\x18\n" +
-	" \x03(\tR\baccepted\"\xc2\x01\n" +
+	" \x03(\tR\baccepted\x128\n" +
+	"\x18only_without_credentials\x18\v \x01(\bR\x16onlyWithoutCredentials\"\xc2\x01\n" +
 	"\x11RehearsalSettings\x12\x18\n" +
 	"\aexclude\x18\x01 \x03(\tR\aexclude\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -13780,14 +13971,16 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x06agreed\x18\x04 \x01(\x04R\x06agreed\x12#\n" +
 	"\rstable_failed\x18\x05 \x01(\x04R\fstableFailed\x12\x12\n" +
 	"\x04code\x18\x06 \x01(\tR\x04code\x12\x14\n" +
-	"\x05query\x18\a \x01(\rR\x05query\"\xb7\x01\n" +
+	"\x05query\x18\a \x01(\rR\x05query\"\x9d\x02\n" +
 	"\x0fRoutingProblems\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1e\n" +
 	"\n" +
 	"unroutable\x18\x02 \x01(\rR\n" +
 	"unroutable\x12)\n" +
 	"\x10closed_endpoints\x18\x03 \x03(\tR\x0fclosedEndpoints\x12?\n" +
-	"\fcertificates\x18\x04 \x03(\v2\x1b.dona.v1.CertificateProblemR\fcertificates\"e\n" +
+	"\fcertificates\x18\x04 \x03(\v2\x1b.dona.v1.CertificateProblemR\fcertificates\x123\n" +
+	"\x15unreachable_endpoints\x18\x05 \x03(\tR\x14unreachableEndpoints\x12/\n" +
+	"\x13reachable_endpoints\x18\x06 \x03(\tR\x12reachableEndpoints\"e\n" +
 	"\x12CertificateProblem\x12\x16\n" +
 	"\x06domain\x18\x01 \x01(\tR\x06domain\x12!\n" +
 	"\fexpires_unix\x18\x02 \x01(\x03R\vexpiresUnix\x12\x14\n" +
@@ -14032,7 +14225,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x16KIND_SUCCESSOR_FAILING\x10\x0e\x12\x18\n" +
 	"\x14KIND_ROLLBACK_UNDONE\x10\x0f\x12\x10\n" +
 	"\fKIND_RELEASE\x10\x10\x12\x11\n" +
-	"\rKIND_CRASHING\x10\x11\"\xe0\x0f\n" +
+	"\rKIND_CRASHING\x10\x11\"\xfa\x0f\n" +
 	"\rRolloutStatus\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -14073,7 +14266,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0fafter_promotion\x18! \x01(\v2\x1d.dona.v1.AfterPromotionStatusR\x0eafterPromotion\x12\x1d\n" +
 	"\n" +
 	"ended_unix\x18\" \x01(\x03R\tendedUnix\x121\n" +
-	"\asummary\x18# \x01(\v2\x17.dona.v1.ReleaseSummaryR\asummary\x122\n" +
+	"\asummary\x18# \x01(\v2\x17.dona.v1.ReleaseSummaryR\asummary\x12\x18\n" +
+	"\aoutcome\x18) \x01(\tR\aoutcome\x122\n" +
 	"\x05cause\x18$ \x01(\x0e2\x1c.dona.v1.RolloutStatus.CauseR\x05cause\x12%\n" +
 	"\x0ebreached_check\x18% \x01(\tR\rbreachedCheck\x125\n" +
 	"\x0etyped_warnings\x18& \x03(\v2\x0e.dona.v1.AlertR\rtypedWarnings\x121\n" +
@@ -14278,20 +14472,24 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\rSTATE_RUNNING\x10\x02\x12\x13\n" +
 	"\x0fSTATE_SUCCEEDED\x10\x03\x12\x10\n" +
 	"\fSTATE_FAILED\x10\x04\x12\x15\n" +
-	"\x11STATE_ROLLED_BACK\x10\x05\"\xa3\x01\n" +
+	"\x11STATE_ROLLED_BACK\x10\x05\"\xde\x01\n" +
 	"\x11SetIngressRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x1f\n" +
 	"\vpath_prefix\x18\x03 \x01(\tR\n" +
 	"pathPrefix\x12'\n" +
 	"\x0fallowed_regions\x18\x04 \x03(\tR\x0eallowedRegions\x12\x16\n" +
-	"\x06delete\x18\x05 \x01(\bR\x06delete\"\xaa\x01\n" +
+	"\x06delete\x18\x05 \x01(\bR\x06delete\x12#\n" +
+	"\rclear_regions\x18\x06 \x01(\bR\fclearRegions\x12\x14\n" +
+	"\x05force\x18\a \x01(\bR\x05force\"\xe5\x01\n" +
 	"\x17SetSharedServiceRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
 	"\tconsumers\x18\x02 \x03(\tR\tconsumers\x12'\n" +
 	"\x0fallowed_regions\x18\x03 \x03(\tR\x0eallowedRegions\x12\x16\n" +
 	"\x06delete\x18\x04 \x01(\bR\x06delete\x12\x16\n" +
-	"\x06nobody\x18\x05 \x01(\bR\x06nobody\"\x85\a\n" +
+	"\x06nobody\x18\x05 \x01(\bR\x06nobody\x12#\n" +
+	"\rclear_regions\x18\x06 \x01(\bR\fclearRegions\x12\x14\n" +
+	"\x05force\x18\a \x01(\bR\x05force\"\x9b\a\n" +
 	"\x17SetServicePolicyRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x126\n" +
 	"\tresidency\x18\x02 \x01(\v2\x18.dona.v1.ResidencyPolicyR\tresidency\x12\x1a\n" +
@@ -14313,7 +14511,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\aprimary\x18\x10 \x01(\tR\aprimary\x12\x1f\n" +
 	"\vprimary_for\x18\x11 \x01(\tR\n" +
 	"primaryFor\x12-\n" +
-	"\x10primary_by_probe\x18\x12 \x01(\bH\x06R\x0eprimaryByProbe\x88\x01\x01B\x14\n" +
+	"\x10primary_by_probe\x18\x12 \x01(\bH\x06R\x0eprimaryByProbe\x88\x01\x01\x12\x14\n" +
+	"\x05force\x18\x13 \x01(\bR\x05forceB\x14\n" +
 	"\x12_hold_new_variantsB\x12\n" +
 	"\x10_audit_per_batchB\x0e\n" +
 	"\f_last_resortB\x16\n" +
@@ -14349,9 +14548,10 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\atraffic\x18\x14 \x01(\v2\x15.dona.v1.TrafficSplitR\atraffic\x1a@\n" +
 	"\x12VariantImagesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbf\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf5\x05\n" +
 	"\x10ConnectionStatus\x12-\n" +
-	"\x12plaintext_accepted\x18\x01 \x01(\bR\x11plaintextAccepted\x12E\n" +
+	"\x12plaintext_accepted\x18\x01 \x01(\bR\x11plaintextAccepted\x124\n" +
+	"\x16ports_accept_plaintext\x18\x15 \x01(\bR\x14portsAcceptPlaintext\x12E\n" +
 	"\x11plaintext_callers\x18\x02 \x03(\v2\x18.dona.v1.PlaintextCallerR\x10plaintextCallers\x124\n" +
 	"\x16more_plaintext_callers\x18\x03 \x01(\bR\x14morePlaintextCallers\x12>\n" +
 	"\x11refused_endpoints\x18\x04 \x03(\v2\x11.dona.v1.EndpointR\x10refusedEndpoints\x12\\\n" +
@@ -14632,7 +14832,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x11repeated_requests\x18\b \x01(\x04R\x10repeatedRequests\x12%\n" +
 	"\x0eburst_requests\x18\t \x01(\x04R\rburstRequests\x12!\n" +
 	"\fburst_recent\x18\n" +
-	" \x01(\bR\vburstRecent\"\x82\b\n" +
+	" \x01(\bR\vburstRecent\"\xb3\b\n" +
 	"\n" +
 	"CallSample\x12!\n" +
 	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x16\n" +
@@ -14668,7 +14868,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"repetition\x18\x1e \x01(\bR\n" +
 	"repetition\x12\x19\n" +
-	"\bown_page\x18\x1f \x01(\bR\aownPage\"Q\n" +
+	"\bown_page\x18\x1f \x01(\bR\aownPage\x12/\n" +
+	"\x13without_credentials\x18  \x01(\bR\x12withoutCredentials\"Q\n" +
 	"\vShapeChange\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12\x16\n" +
 	"\x06before\x18\x02 \x01(\tR\x06before\x12\x14\n" +
@@ -14685,12 +14886,14 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x12RESULT_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eRESULT_CHANGED\x10\x01\x12\x14\n" +
 	"\x10RESULT_AS_BEFORE\x10\x02\x12\x12\n" +
-	"\x0eRESULT_REFUTED\x10\x03\"\x99\x01\n" +
+	"\x0eRESULT_REFUTED\x10\x03\"\xba\x01\n" +
 	"\vTestResults\x12$\n" +
 	"\x04runs\x18\x01 \x03(\v2\x10.dona.v1.TestRunR\x04runs\x12'\n" +
 	"\x05tests\x18\x02 \x03(\v2\x11.dona.v1.TestCaseR\x05tests\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12!\n" +
-	"\fmessage_test\x18\x04 \x01(\tR\vmessageTest\"\xcd\x02\n" +
+	"\fmessage_test\x18\x04 \x01(\tR\vmessageTest\x12\x1f\n" +
+	"\vskip_reason\x18\x05 \x01(\tR\n" +
+	"skipReason\"\xcd\x02\n" +
 	"\aTestRun\x122\n" +
 	"\aproblem\x18\x01 \x01(\x0e2\x18.dona.v1.TestRun.ProblemR\aproblem\x12\x1b\n" +
 	"\texit_code\x18\x02 \x01(\x05R\bexitCode\x12\x1a\n" +
@@ -14704,16 +14907,17 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x11PROBLEM_NO_REPORT\x10\x03\x12\x1a\n" +
 	"\x16PROBLEM_INVALID_REPORT\x10\x04\x12\x15\n" +
 	"\x11PROBLEM_TOO_LARGE\x10\x05\x12\x17\n" +
-	"\x13PROBLEM_UNREACHABLE\x10\x06\"\xcc\x01\n" +
+	"\x13PROBLEM_UNREACHABLE\x10\x06\"\xf9\x01\n" +
 	"\bTestCase\x12\x14\n" +
 	"\x05suite\x18\x01 \x01(\tR\x05suite\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x125\n" +
-	"\boutcomes\x18\x03 \x03(\x0e2\x19.dona.v1.TestCase.OutcomeR\boutcomes\"_\n" +
+	"\boutcomes\x18\x03 \x03(\x0e2\x19.dona.v1.TestCase.OutcomeR\boutcomes\x12+\n" +
+	"\x12error_in_first_run\x18\x04 \x01(\bR\x0ferrorInFirstRun\"_\n" +
 	"\aOutcome\x12\x17\n" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eOUTCOME_PASSED\x10\x01\x12\x12\n" +
 	"\x0eOUTCOME_FAILED\x10\x02\x12\x13\n" +
-	"\x0fOUTCOME_SKIPPED\x10\x03\"\xb3\x03\n" +
+	"\x0fOUTCOME_SKIPPED\x10\x03\"\xaf\x04\n" +
 	"\vTestSummary\x12\x16\n" +
 	"\x06passed\x18\x01 \x01(\rR\x06passed\x12)\n" +
 	"\x10regression_count\x18\x02 \x01(\rR\x0fregressionCount\x12 \n" +
@@ -14729,7 +14933,12 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	" \x01(\rR\x0eunmatchedCount\x12\x1c\n" +
 	"\tunmatched\x18\v \x03(\tR\tunmatched\x12'\n" +
 	"\x0fambiguous_count\x18\f \x01(\rR\x0eambiguousCount\x12\x1c\n" +
-	"\tambiguous\x18\r \x03(\tR\tambiguous*\x90\x01\n" +
+	"\tambiguous\x18\r \x03(\tR\tambiguous\x12#\n" +
+	"\rskipped_count\x18\x0e \x01(\rR\fskippedCount\x12\x18\n" +
+	"\askipped\x18\x0f \x03(\tR\askipped\x12\x1f\n" +
+	"\vskip_reason\x18\x10 \x01(\tR\n" +
+	"skipReason\x12\x1a\n" +
+	"\baccepted\x18\x11 \x03(\tR\baccepted*\x90\x01\n" +
 	"\bFlagType\x12\x19\n" +
 	"\x15FLAG_TYPE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eFLAG_TYPE_BOOL\x10\x01\x12\x14\n" +
@@ -14805,7 +15014,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 29)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 129)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 130)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -14954,243 +15163,245 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(*TestCase)(nil),                     // 144: dona.v1.TestCase
 	(*TestSummary)(nil),                  // 145: dona.v1.TestSummary
 	nil,                                  // 146: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 147: dona.v1.PrimaryAssignment.ByRegionEntry
-	nil,                                  // 148: dona.v1.Boundaries.ByRegionEntry
-	(*TrafficSplit_Boundary)(nil),        // 149: dona.v1.TrafficSplit.Boundary
-	(*ReleaseSummary_Evidence)(nil),      // 150: dona.v1.ReleaseSummary.Evidence
-	(*ReleaseSummary_Action)(nil),        // 151: dona.v1.ReleaseSummary.Action
-	nil,                                  // 152: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 153: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 154: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 155: dona.v1.Release.ConfigEntry
-	nil,                                  // 156: dona.v1.StatusReply.VariantImagesEntry
-	nil,                                  // 157: dona.v1.ConnectionStatus.ExposedAddressesEntry
-	(*Plan)(nil),                         // 158: dona.v1.Plan
-	(*fieldmaskpb.FieldMask)(nil),        // 159: google.protobuf.FieldMask
-	(*structpb.Struct)(nil),              // 160: google.protobuf.Struct
+	nil,                                  // 147: dona.v1.EndpointHeartbeat.DeniedCallersEntry
+	nil,                                  // 148: dona.v1.PrimaryAssignment.ByRegionEntry
+	nil,                                  // 149: dona.v1.Boundaries.ByRegionEntry
+	(*TrafficSplit_Boundary)(nil),        // 150: dona.v1.TrafficSplit.Boundary
+	(*ReleaseSummary_Evidence)(nil),      // 151: dona.v1.ReleaseSummary.Evidence
+	(*ReleaseSummary_Action)(nil),        // 152: dona.v1.ReleaseSummary.Action
+	nil,                                  // 153: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 154: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 155: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 156: dona.v1.Release.ConfigEntry
+	nil,                                  // 157: dona.v1.StatusReply.VariantImagesEntry
+	nil,                                  // 158: dona.v1.ConnectionStatus.ExposedAddressesEntry
+	(*Plan)(nil),                         // 159: dona.v1.Plan
+	(*fieldmaskpb.FieldMask)(nil),        // 160: google.protobuf.FieldMask
+	(*structpb.Struct)(nil),              // 161: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
 	146, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
 	34,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
 	32,  // 2: dona.v1.EndpointHeartbeat.applied_primaries:type_name -> dona.v1.PrimaryAssignment
 	31,  // 3: dona.v1.EndpointHeartbeat.certificate:type_name -> dona.v1.OwnCertificate
-	147, // 4: dona.v1.PrimaryAssignment.by_region:type_name -> dona.v1.PrimaryAssignment.ByRegionEntry
-	35,  // 5: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
-	46,  // 6: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	47,  // 7: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	53,  // 8: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	52,  // 9: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	158, // 10: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
-	5,   // 11: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
-	6,   // 12: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	44,  // 13: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	65,  // 14: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
-	43,  // 15: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
-	63,  // 16: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
-	42,  // 17: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
-	41,  // 18: dona.v1.ConfigSnapshot.connection:type_name -> dona.v1.ConnectionRules
-	148, // 19: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
-	45,  // 20: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
-	47,  // 21: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
-	46,  // 22: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	7,   // 23: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
-	48,  // 24: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
-	50,  // 25: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	50,  // 26: dona.v1.TrafficSplit.shares:type_name -> dona.v1.VariantShare
-	149, // 27: dona.v1.TrafficSplit.boundaries:type_name -> dona.v1.TrafficSplit.Boundary
-	58,  // 28: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
-	0,   // 29: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	54,  // 30: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	55,  // 31: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
-	8,   // 32: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	56,  // 33: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
-	9,   // 34: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	55,  // 35: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	57,  // 36: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	56,  // 37: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	53,  // 38: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	60,  // 39: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	74,  // 40: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	75,  // 41: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	76,  // 42: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	77,  // 43: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	74,  // 44: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	73,  // 45: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	72,  // 46: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	70,  // 47: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
-	67,  // 48: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
-	62,  // 49: dona.v1.StatsBatch.account:type_name -> dona.v1.CallAccount
-	10,  // 50: dona.v1.CallAccount.state:type_name -> dona.v1.CallAccount.State
-	64,  // 51: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
-	66,  // 52: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
-	68,  // 53: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
-	69,  // 54: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
-	69,  // 55: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
-	71,  // 56: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	139, // 57: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
-	1,   // 58: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	11,  // 59: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	82,  // 60: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	81,  // 61: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	48,  // 62: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	80,  // 63: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
-	159, // 64: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
-	160, // 65: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	12,  // 66: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
-	13,  // 67: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	15,  // 68: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
-	14,  // 69: dona.v1.Alert.remedy:type_name -> dona.v1.Alert.Remedy
-	17,  // 70: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	89,  // 71: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	81,  // 72: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	87,  // 73: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
-	88,  // 74: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
-	86,  // 75: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
-	16,  // 76: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
-	84,  // 77: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
-	84,  // 78: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
-	145, // 79: dona.v1.RolloutStatus.tests:type_name -> dona.v1.TestSummary
-	18,  // 80: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
-	150, // 81: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
-	151, // 82: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
-	20,  // 83: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
-	2,   // 84: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	21,  // 85: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
-	152, // 86: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	153, // 87: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	154, // 88: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	155, // 89: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	22,  // 90: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	79,  // 91: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	22,  // 92: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	23,  // 93: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	52,  // 94: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	160, // 95: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	160, // 96: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	40,  // 97: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	85,  // 98: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	90,  // 99: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	96,  // 100: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	116, // 101: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	117, // 102: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	120, // 103: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	115, // 104: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	114, // 105: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	112, // 106: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	156, // 107: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	46,  // 108: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	108, // 109: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	102, // 110: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
-	51,  // 111: dona.v1.StatusReply.traffic:type_name -> dona.v1.TrafficSplit
-	106, // 112: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
-	46,  // 113: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
-	157, // 114: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
-	107, // 115: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
-	104, // 116: dona.v1.ConnectionStatus.last_switch:type_name -> dona.v1.PrimarySwitch
-	103, // 117: dona.v1.ConnectionStatus.primary_checks:type_name -> dona.v1.PrimaryCheck
-	105, // 118: dona.v1.PrimarySwitch.unfenced:type_name -> dona.v1.UnfencedEndpoint
-	24,  // 119: dona.v1.Primary.state:type_name -> dona.v1.Primary.State
-	46,  // 120: dona.v1.Primary.endpoint:type_name -> dona.v1.Endpoint
-	109, // 121: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	110, // 122: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	111, // 123: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	113, // 124: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	25,  // 125: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	52,  // 126: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	160, // 127: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	160, // 128: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 129: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	77,  // 130: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	117, // 131: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	92,  // 132: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	94,  // 133: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	130, // 134: dona.v1.AttestationRequest.more:type_name -> dona.v1.AttestationRequest
-	131, // 135: dona.v1.AttestationReply.more:type_name -> dona.v1.AttestationReply
-	135, // 136: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	135, // 137: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	135, // 138: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	135, // 139: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	135, // 140: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	135, // 141: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	135, // 142: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	69,  // 143: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	134, // 144: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	133, // 145: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
-	35,  // 146: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
-	135, // 147: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
-	140, // 148: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
-	4,   // 149: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	137, // 150: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	137, // 151: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	136, // 152: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	137, // 153: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	137, // 154: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	138, // 155: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	4,   // 156: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	3,   // 157: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
-	141, // 158: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
-	140, // 159: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
-	26,  // 160: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
-	143, // 161: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
-	144, // 162: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
-	27,  // 163: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
-	28,  // 164: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
-	33,  // 165: dona.v1.PrimaryAssignment.ByRegionEntry.value:type_name -> dona.v1.AssignedPrimary
-	50,  // 166: dona.v1.TrafficSplit.Boundary.shares:type_name -> dona.v1.VariantShare
-	19,  // 167: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
-	30,  // 168: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	39,  // 169: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	61,  // 170: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	118, // 171: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	36,  // 172: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	59,  // 173: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	79,  // 174: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	83,  // 175: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	49,  // 176: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	91,  // 177: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	93,  // 178: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	95,  // 179: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	97,  // 180: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	98,  // 181: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	99,  // 182: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	100, // 183: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	100, // 184: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	128, // 185: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	121, // 186: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	123, // 187: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	125, // 188: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	126, // 189: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	127, // 190: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	130, // 191: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	38,  // 192: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	40,  // 193: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	78,  // 194: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	119, // 195: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	37,  // 196: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	29,  // 197: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	29,  // 198: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	85,  // 199: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	29,  // 200: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	92,  // 201: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	94,  // 202: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	96,  // 203: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	29,  // 204: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	29,  // 205: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	29,  // 206: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	101, // 207: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	101, // 208: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	129, // 209: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	122, // 210: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	124, // 211: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	29,  // 212: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	29,  // 213: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	29,  // 214: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	131, // 215: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	192, // [192:216] is the sub-list for method output_type
-	168, // [168:192] is the sub-list for method input_type
-	168, // [168:168] is the sub-list for extension type_name
-	168, // [168:168] is the sub-list for extension extendee
-	0,   // [0:168] is the sub-list for field type_name
+	147, // 4: dona.v1.EndpointHeartbeat.denied_callers:type_name -> dona.v1.EndpointHeartbeat.DeniedCallersEntry
+	148, // 5: dona.v1.PrimaryAssignment.by_region:type_name -> dona.v1.PrimaryAssignment.ByRegionEntry
+	35,  // 6: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
+	46,  // 7: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	47,  // 8: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	53,  // 9: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	52,  // 10: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	159, // 11: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	5,   // 12: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
+	6,   // 13: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
+	44,  // 14: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
+	65,  // 15: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
+	43,  // 16: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
+	63,  // 17: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
+	42,  // 18: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
+	41,  // 19: dona.v1.ConfigSnapshot.connection:type_name -> dona.v1.ConnectionRules
+	149, // 20: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
+	45,  // 21: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	47,  // 22: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	46,  // 23: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	7,   // 24: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
+	48,  // 25: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
+	50,  // 26: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	50,  // 27: dona.v1.TrafficSplit.shares:type_name -> dona.v1.VariantShare
+	150, // 28: dona.v1.TrafficSplit.boundaries:type_name -> dona.v1.TrafficSplit.Boundary
+	58,  // 29: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	0,   // 30: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
+	54,  // 31: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	55,  // 32: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	8,   // 33: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
+	56,  // 34: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	9,   // 35: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
+	55,  // 36: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	57,  // 37: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	56,  // 38: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	53,  // 39: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	60,  // 40: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
+	74,  // 41: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	75,  // 42: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	76,  // 43: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	77,  // 44: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	74,  // 45: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	73,  // 46: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	72,  // 47: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	70,  // 48: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	67,  // 49: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
+	62,  // 50: dona.v1.StatsBatch.account:type_name -> dona.v1.CallAccount
+	10,  // 51: dona.v1.CallAccount.state:type_name -> dona.v1.CallAccount.State
+	64,  // 52: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
+	66,  // 53: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
+	68,  // 54: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
+	69,  // 55: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
+	69,  // 56: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
+	71,  // 57: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
+	139, // 58: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	1,   // 59: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	11,  // 60: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	82,  // 61: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	81,  // 62: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	48,  // 63: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	80,  // 64: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
+	160, // 65: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
+	161, // 66: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	12,  // 67: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	13,  // 68: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	15,  // 69: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
+	14,  // 70: dona.v1.Alert.remedy:type_name -> dona.v1.Alert.Remedy
+	17,  // 71: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	89,  // 72: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	81,  // 73: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	87,  // 74: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
+	88,  // 75: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
+	86,  // 76: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
+	16,  // 77: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
+	84,  // 78: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
+	84,  // 79: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
+	145, // 80: dona.v1.RolloutStatus.tests:type_name -> dona.v1.TestSummary
+	18,  // 81: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
+	151, // 82: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
+	152, // 83: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
+	20,  // 84: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
+	2,   // 85: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	21,  // 86: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
+	153, // 87: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	154, // 88: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	155, // 89: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	156, // 90: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	22,  // 91: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	79,  // 92: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	22,  // 93: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	23,  // 94: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	52,  // 95: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	161, // 96: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	161, // 97: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	40,  // 98: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	85,  // 99: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	90,  // 100: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	96,  // 101: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	116, // 102: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	117, // 103: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	120, // 104: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	115, // 105: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	114, // 106: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	112, // 107: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	157, // 108: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	46,  // 109: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	108, // 110: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	102, // 111: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
+	51,  // 112: dona.v1.StatusReply.traffic:type_name -> dona.v1.TrafficSplit
+	106, // 113: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
+	46,  // 114: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
+	158, // 115: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
+	107, // 116: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
+	104, // 117: dona.v1.ConnectionStatus.last_switch:type_name -> dona.v1.PrimarySwitch
+	103, // 118: dona.v1.ConnectionStatus.primary_checks:type_name -> dona.v1.PrimaryCheck
+	105, // 119: dona.v1.PrimarySwitch.unfenced:type_name -> dona.v1.UnfencedEndpoint
+	24,  // 120: dona.v1.Primary.state:type_name -> dona.v1.Primary.State
+	46,  // 121: dona.v1.Primary.endpoint:type_name -> dona.v1.Endpoint
+	109, // 122: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	110, // 123: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	111, // 124: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	113, // 125: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	25,  // 126: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	52,  // 127: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	161, // 128: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	161, // 129: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 130: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	77,  // 131: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	117, // 132: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	92,  // 133: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	94,  // 134: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	130, // 135: dona.v1.AttestationRequest.more:type_name -> dona.v1.AttestationRequest
+	131, // 136: dona.v1.AttestationReply.more:type_name -> dona.v1.AttestationReply
+	135, // 137: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	135, // 138: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	135, // 139: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	135, // 140: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	135, // 141: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	135, // 142: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	135, // 143: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	69,  // 144: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	134, // 145: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	133, // 146: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	35,  // 147: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
+	135, // 148: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
+	140, // 149: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
+	4,   // 150: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	137, // 151: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	137, // 152: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	136, // 153: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	137, // 154: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	137, // 155: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	138, // 156: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	4,   // 157: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	3,   // 158: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
+	141, // 159: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
+	140, // 160: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
+	26,  // 161: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
+	143, // 162: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
+	144, // 163: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
+	27,  // 164: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
+	28,  // 165: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
+	33,  // 166: dona.v1.PrimaryAssignment.ByRegionEntry.value:type_name -> dona.v1.AssignedPrimary
+	50,  // 167: dona.v1.TrafficSplit.Boundary.shares:type_name -> dona.v1.VariantShare
+	19,  // 168: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
+	30,  // 169: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	39,  // 170: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	61,  // 171: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	118, // 172: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	36,  // 173: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	59,  // 174: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	79,  // 175: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	83,  // 176: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	49,  // 177: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	91,  // 178: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	93,  // 179: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	95,  // 180: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	97,  // 181: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	98,  // 182: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	99,  // 183: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	100, // 184: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	100, // 185: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	128, // 186: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	121, // 187: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	123, // 188: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	125, // 189: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	126, // 190: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	127, // 191: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	130, // 192: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	38,  // 193: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	40,  // 194: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	78,  // 195: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	119, // 196: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	37,  // 197: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	29,  // 198: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	29,  // 199: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	85,  // 200: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	29,  // 201: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	92,  // 202: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	94,  // 203: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	96,  // 204: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	29,  // 205: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	29,  // 206: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	29,  // 207: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	101, // 208: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	101, // 209: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	129, // 210: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	122, // 211: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	124, // 212: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	29,  // 213: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	29,  // 214: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	29,  // 215: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	131, // 216: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	193, // [193:217] is the sub-list for method output_type
+	169, // [169:193] is the sub-list for method input_type
+	169, // [169:169] is the sub-list for extension type_name
+	169, // [169:169] is the sub-list for extension extendee
+	0,   // [0:169] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -15200,6 +15411,7 @@ func file_dona_v1_control_proto_init() {
 	}
 	file_dona_v1_plan_proto_init()
 	file_dona_v1_control_proto_msgTypes[1].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[10].OneofWrappers = []any{}
 	file_dona_v1_control_proto_msgTypes[26].OneofWrappers = []any{
 		(*Condition_Attribute)(nil),
 		(*Condition_Segment)(nil),
@@ -15217,7 +15429,7 @@ func file_dona_v1_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
 			NumEnums:      29,
-			NumMessages:   129,
+			NumMessages:   130,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

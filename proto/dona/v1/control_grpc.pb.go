@@ -290,11 +290,14 @@ type ControlPlaneClient interface {
 	// RECREATE or BLUE_GREEN replaces a variant.
 	StartDeployment(ctx context.Context, in *StartDeploymentRequest, opts ...grpc.CallOption) (*Deployment, error)
 	// Sets or deletes a rule that routes a host and path prefix to a service. Setting the
-	// same rule again is a no-op.
+	// same rule again is a no-op. A rule keeps its regions unless the request has some, or
+	// clear_regions.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: the service, host, path_prefix or a region is invalid; regions
-	//   are repeated or more than 64.
+	//   are repeated, more than 64, or combined with clear_regions.
+	// - FAILED_PRECONDITION: reason `cuts_off_callers`: a connected proxy could no longer serve
+	//   these requests, and force is not set.
 	// - NOT_FOUND: the service, or the rule to delete, does not exist.
 	// - ALREADY_EXISTS: the host and path_prefix belong to another service.
 	// - RESOURCE_EXHAUSTED: the service has 100 rules.
@@ -305,11 +308,14 @@ type ControlPlaneClient interface {
 	SetIngress(ctx context.Context, in *SetIngressRequest, opts ...grpc.CallOption) (*Empty, error)
 	// Replaces or deletes the rule for which workloads may watch and call a service. Without a
 	// rule, a TCP service admits only its own endpoints, and any other service admits everyone.
-	// Creates the service if needed. Streams that lose access are closed immediately.
+	// Creates the service if needed. Streams that lose access are closed immediately. A rule
+	// keeps its regions unless the request has some, or clear_regions.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: a name is invalid; consumers are missing, repeated or more than
-	//   500.
+	//   500; regions are combined with clear_regions.
+	// - FAILED_PRECONDITION: reason `cuts_off_callers`: a connected caller would lose access,
+	//   and force is not set.
 	// - NOT_FOUND: there is no restriction to delete.
 	// - RESOURCE_EXHAUSTED: the service limit is reached.
 	//
@@ -330,6 +336,7 @@ type ControlPlaneClient interface {
 	//   every boundary another primary than a boundary has; strategy is set for a TCP service
 	//   with both a primary and a replica; primary fails the service's probe; primary_by_probe
 	//   is set or its probe changes, and not exactly the present primaries pass that probe.
+	//   Reason `cuts_off_callers`: a connected caller would lose the service, and force is not set.
 	// - RESOURCE_EXHAUSTED: the snapshot size or service limit is reached.
 	// - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
 	//   configuration.
@@ -977,11 +984,14 @@ type ControlPlaneServer interface {
 	// RECREATE or BLUE_GREEN replaces a variant.
 	StartDeployment(context.Context, *StartDeploymentRequest) (*Deployment, error)
 	// Sets or deletes a rule that routes a host and path prefix to a service. Setting the
-	// same rule again is a no-op.
+	// same rule again is a no-op. A rule keeps its regions unless the request has some, or
+	// clear_regions.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: the service, host, path_prefix or a region is invalid; regions
-	//   are repeated or more than 64.
+	//   are repeated, more than 64, or combined with clear_regions.
+	// - FAILED_PRECONDITION: reason `cuts_off_callers`: a connected proxy could no longer serve
+	//   these requests, and force is not set.
 	// - NOT_FOUND: the service, or the rule to delete, does not exist.
 	// - ALREADY_EXISTS: the host and path_prefix belong to another service.
 	// - RESOURCE_EXHAUSTED: the service has 100 rules.
@@ -992,11 +1002,14 @@ type ControlPlaneServer interface {
 	SetIngress(context.Context, *SetIngressRequest) (*Empty, error)
 	// Replaces or deletes the rule for which workloads may watch and call a service. Without a
 	// rule, a TCP service admits only its own endpoints, and any other service admits everyone.
-	// Creates the service if needed. Streams that lose access are closed immediately.
+	// Creates the service if needed. Streams that lose access are closed immediately. A rule
+	// keeps its regions unless the request has some, or clear_regions.
 	//
 	// Errors:
 	// - INVALID_ARGUMENT: a name is invalid; consumers are missing, repeated or more than
-	//   500.
+	//   500; regions are combined with clear_regions.
+	// - FAILED_PRECONDITION: reason `cuts_off_callers`: a connected caller would lose access,
+	//   and force is not set.
 	// - NOT_FOUND: there is no restriction to delete.
 	// - RESOURCE_EXHAUSTED: the service limit is reached.
 	//
@@ -1017,6 +1030,7 @@ type ControlPlaneServer interface {
 	//   every boundary another primary than a boundary has; strategy is set for a TCP service
 	//   with both a primary and a replica; primary fails the service's probe; primary_by_probe
 	//   is set or its probe changes, and not exactly the present primaries pass that probe.
+	//   Reason `cuts_off_callers`: a connected caller would lose the service, and force is not set.
 	// - RESOURCE_EXHAUSTED: the snapshot size or service limit is reached.
 	// - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
 	//   configuration.

@@ -133,8 +133,11 @@ type FlagDetail struct {
 	// The services whose recent requests almost all reached a percentage of the flag without a unit.
 	// An empty name stands for the callers whose service is unknown.
 	CallersWithoutUnit []string `protobuf:"bytes,10,rep,name=callers_without_unit,json=callersWithoutUnit,proto3" json:"callers_without_unit,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The variants that a routing flag selects and that nobody gets now, each with the reason:
+	// "is quarantined" or "has no eligible endpoint".
+	UnavailableVariants map[string]string `protobuf:"bytes,11,rep,name=unavailable_variants,json=unavailableVariants,proto3" json:"unavailable_variants,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *FlagDetail) Reset() {
@@ -233,6 +236,13 @@ func (x *FlagDetail) GetLastTypeErrorUnixMs() int64 {
 func (x *FlagDetail) GetCallersWithoutUnit() []string {
 	if x != nil {
 		return x.CallersWithoutUnit
+	}
+	return nil
+}
+
+func (x *FlagDetail) GetUnavailableVariants() map[string]string {
+	if x != nil {
+		return x.UnavailableVariants
 	}
 	return nil
 }
@@ -778,7 +788,7 @@ const file_dona_v1_flags_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04flag\x18\x02 \x01(\tR\x04flag\";\n" +
 	"\x0eListFlagsReply\x12)\n" +
-	"\x05flags\x18\x01 \x03(\v2\x13.dona.v1.FlagDetailR\x05flags\"\x86\x03\n" +
+	"\x05flags\x18\x01 \x03(\v2\x13.dona.v1.FlagDetailR\x05flags\"\xaf\x04\n" +
 	"\n" +
 	"FlagDetail\x12\x12\n" +
 	"\x04flag\x18\x01 \x01(\tR\x04flag\x12\x18\n" +
@@ -794,7 +804,11 @@ const file_dona_v1_flags_proto_rawDesc = "" +
 	"typeErrors\x124\n" +
 	"\x17last_type_error_unix_ms\x18\t \x01(\x03R\x13lastTypeErrorUnixMs\x120\n" +
 	"\x14callers_without_unit\x18\n" +
-	" \x03(\tR\x12callersWithoutUnit\"\x82\x01\n" +
+	" \x03(\tR\x12callersWithoutUnit\x12_\n" +
+	"\x14unavailable_variants\x18\v \x03(\v2,.dona.v1.FlagDetail.UnavailableVariantsEntryR\x13unavailableVariants\x1aF\n" +
+	"\x18UnavailableVariantsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x82\x01\n" +
 	"\x16ListFlagChangesRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04flag\x18\x02 \x01(\tR\x04flag\x12\x1b\n" +
@@ -862,7 +876,7 @@ func file_dona_v1_flags_proto_rawDescGZIP() []byte {
 	return file_dona_v1_flags_proto_rawDescData
 }
 
-var file_dona_v1_flags_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_dona_v1_flags_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_dona_v1_flags_proto_goTypes = []any{
 	(*ListFlagsRequest)(nil),         // 0: dona.v1.ListFlagsRequest
 	(*ListFlagsReply)(nil),           // 1: dona.v1.ListFlagsReply
@@ -874,28 +888,30 @@ var file_dona_v1_flags_proto_goTypes = []any{
 	(*DeleteFlagHistoryRequest)(nil), // 7: dona.v1.DeleteFlagHistoryRequest
 	(*PasteIntoRuleRequest)(nil),     // 8: dona.v1.PasteIntoRuleRequest
 	(*PasteIntoRuleReply)(nil),       // 9: dona.v1.PasteIntoRuleReply
-	(*FlagInfo)(nil),                 // 10: dona.v1.FlagInfo
-	(*Empty)(nil),                    // 11: dona.v1.Empty
+	nil,                              // 10: dona.v1.FlagDetail.UnavailableVariantsEntry
+	(*FlagInfo)(nil),                 // 11: dona.v1.FlagInfo
+	(*Empty)(nil),                    // 12: dona.v1.Empty
 }
 var file_dona_v1_flags_proto_depIdxs = []int32{
 	2,  // 0: dona.v1.ListFlagsReply.flags:type_name -> dona.v1.FlagDetail
-	10, // 1: dona.v1.FlagDetail.info:type_name -> dona.v1.FlagInfo
-	5,  // 2: dona.v1.ListFlagChangesReply.changes:type_name -> dona.v1.FlagChange
-	0,  // 3: dona.v1.Flags.ListFlags:input_type -> dona.v1.ListFlagsRequest
-	3,  // 4: dona.v1.Flags.ListFlagChanges:input_type -> dona.v1.ListFlagChangesRequest
-	6,  // 5: dona.v1.Flags.RevertFlag:input_type -> dona.v1.RevertFlagRequest
-	7,  // 6: dona.v1.Flags.DeleteFlagHistory:input_type -> dona.v1.DeleteFlagHistoryRequest
-	8,  // 7: dona.v1.Flags.PasteIntoRule:input_type -> dona.v1.PasteIntoRuleRequest
-	1,  // 8: dona.v1.Flags.ListFlags:output_type -> dona.v1.ListFlagsReply
-	4,  // 9: dona.v1.Flags.ListFlagChanges:output_type -> dona.v1.ListFlagChangesReply
-	5,  // 10: dona.v1.Flags.RevertFlag:output_type -> dona.v1.FlagChange
-	11, // 11: dona.v1.Flags.DeleteFlagHistory:output_type -> dona.v1.Empty
-	9,  // 12: dona.v1.Flags.PasteIntoRule:output_type -> dona.v1.PasteIntoRuleReply
-	8,  // [8:13] is the sub-list for method output_type
-	3,  // [3:8] is the sub-list for method input_type
-	3,  // [3:3] is the sub-list for extension type_name
-	3,  // [3:3] is the sub-list for extension extendee
-	0,  // [0:3] is the sub-list for field type_name
+	11, // 1: dona.v1.FlagDetail.info:type_name -> dona.v1.FlagInfo
+	10, // 2: dona.v1.FlagDetail.unavailable_variants:type_name -> dona.v1.FlagDetail.UnavailableVariantsEntry
+	5,  // 3: dona.v1.ListFlagChangesReply.changes:type_name -> dona.v1.FlagChange
+	0,  // 4: dona.v1.Flags.ListFlags:input_type -> dona.v1.ListFlagsRequest
+	3,  // 5: dona.v1.Flags.ListFlagChanges:input_type -> dona.v1.ListFlagChangesRequest
+	6,  // 6: dona.v1.Flags.RevertFlag:input_type -> dona.v1.RevertFlagRequest
+	7,  // 7: dona.v1.Flags.DeleteFlagHistory:input_type -> dona.v1.DeleteFlagHistoryRequest
+	8,  // 8: dona.v1.Flags.PasteIntoRule:input_type -> dona.v1.PasteIntoRuleRequest
+	1,  // 9: dona.v1.Flags.ListFlags:output_type -> dona.v1.ListFlagsReply
+	4,  // 10: dona.v1.Flags.ListFlagChanges:output_type -> dona.v1.ListFlagChangesReply
+	5,  // 11: dona.v1.Flags.RevertFlag:output_type -> dona.v1.FlagChange
+	12, // 12: dona.v1.Flags.DeleteFlagHistory:output_type -> dona.v1.Empty
+	9,  // 13: dona.v1.Flags.PasteIntoRule:output_type -> dona.v1.PasteIntoRuleReply
+	9,  // [9:14] is the sub-list for method output_type
+	4,  // [4:9] is the sub-list for method input_type
+	4,  // [4:4] is the sub-list for extension type_name
+	4,  // [4:4] is the sub-list for extension extendee
+	0,  // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_flags_proto_init() }
@@ -911,7 +927,7 @@ func file_dona_v1_flags_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_flags_proto_rawDesc), len(file_dona_v1_flags_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -226,6 +226,7 @@ type ServiceSummary struct {
 	Endpoints         uint32                 `protobuf:"varint,2,opt,name=endpoints,proto3" json:"endpoints,omitempty"`                                       // registered
 	ServingEndpoints  uint32                 `protobuf:"varint,3,opt,name=serving_endpoints,json=servingEndpoints,proto3" json:"serving_endpoints,omitempty"` // neither draining nor ejected
 	Flags             uint32                 `protobuf:"varint,4,opt,name=flags,proto3" json:"flags,omitempty"`                                               // including segments
+	Segments          uint32                 `protobuf:"varint,24,opt,name=segments,proto3" json:"segments,omitempty"`
 	Weights           []*VariantWeight       `protobuf:"bytes,5,rep,name=weights,proto3" json:"weights,omitempty"`
 	Rollout           *RolloutStatus         `protobuf:"bytes,6,opt,name=rollout,proto3" json:"rollout,omitempty"`                                              // absent if there has been none
 	Stats             []*VariantStats        `protobuf:"bytes,7,rep,name=stats,proto3" json:"stats,omitempty"`                                                  // of the 10 busiest variants
@@ -294,6 +295,13 @@ func (x *ServiceSummary) GetServingEndpoints() uint32 {
 func (x *ServiceSummary) GetFlags() uint32 {
 	if x != nil {
 		return x.Flags
+	}
+	return 0
+}
+
+func (x *ServiceSummary) GetSegments() uint32 {
+	if x != nil {
+		return x.Segments
 	}
 	return 0
 }
@@ -2244,12 +2252,13 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"\bservices\x18\x01 \x03(\v2\x17.dona.v1.ServiceSummaryR\bservices\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
 	"\x05total\x18\x03 \x01(\rR\x05total\x12(\n" +
-	"\x04view\x18\x04 \x01(\x0e2\x14.dona.v1.SummaryViewR\x04view\"\xf8\x04\n" +
+	"\x04view\x18\x04 \x01(\x0e2\x14.dona.v1.SummaryViewR\x04view\"\x94\x05\n" +
 	"\x0eServiceSummary\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
 	"\tendpoints\x18\x02 \x01(\rR\tendpoints\x12+\n" +
 	"\x11serving_endpoints\x18\x03 \x01(\rR\x10servingEndpoints\x12\x14\n" +
-	"\x05flags\x18\x04 \x01(\rR\x05flags\x120\n" +
+	"\x05flags\x18\x04 \x01(\rR\x05flags\x12\x1a\n" +
+	"\bsegments\x18\x18 \x01(\rR\bsegments\x120\n" +
 	"\aweights\x18\x05 \x03(\v2\x16.dona.v1.VariantWeightR\aweights\x120\n" +
 	"\arollout\x18\x06 \x01(\v2\x16.dona.v1.RolloutStatusR\arollout\x12+\n" +
 	"\x05stats\x18\a \x03(\v2\x15.dona.v1.VariantStatsR\x05stats\x12\x14\n" +

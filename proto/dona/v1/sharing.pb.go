@@ -25,8 +25,8 @@ const (
 type CallerList_Plaintext int32
 
 const (
-	CallerList_PLAINTEXT_UNSPECIFIED CallerList_Plaintext = 0 // not decided yet: only a server whose own configuration says so
-	CallerList_PLAINTEXT_ALLOWED     CallerList_Plaintext = 1 // the service serves plaintext, and no admin has forbidden that
+	CallerList_PLAINTEXT_UNSPECIFIED CallerList_Plaintext = 0 // only a server whose own configuration says so
+	CallerList_PLAINTEXT_ALLOWED     CallerList_Plaintext = 1 // an admin has allowed it, or the upgrade has kept it for such callers
 	CallerList_PLAINTEXT_FORBIDDEN   CallerList_Plaintext = 2 // no server does: its first endpoint had mTLS, or an admin has forbidden it
 )
 
@@ -76,6 +76,7 @@ type ChangeConsumersRequest struct {
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	Add           []string               `protobuf:"bytes,2,rep,name=add,proto3" json:"add,omitempty"` // service names, or "*"
 	Remove        []string               `protobuf:"bytes,3,rep,name=remove,proto3" json:"remove,omitempty"`
+	Force         bool                   `protobuf:"varint,4,opt,name=force,proto3" json:"force,omitempty"` // remove "*" even if that cuts off a connected caller
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -129,6 +130,13 @@ func (x *ChangeConsumersRequest) GetRemove() []string {
 		return x.Remove
 	}
 	return nil
+}
+
+func (x *ChangeConsumersRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
 }
 
 type ChangeConsumersReply struct {
@@ -504,11 +512,12 @@ var File_dona_v1_sharing_proto protoreflect.FileDescriptor
 
 const file_dona_v1_sharing_proto_rawDesc = "" +
 	"\n" +
-	"\x15dona/v1/sharing.proto\x12\adona.v1\x1a\x15dona/v1/control.proto\"\\\n" +
+	"\x15dona/v1/sharing.proto\x12\adona.v1\x1a\x15dona/v1/control.proto\"r\n" +
 	"\x16ChangeConsumersRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x10\n" +
 	"\x03add\x18\x02 \x03(\tR\x03add\x12\x16\n" +
-	"\x06remove\x18\x03 \x03(\tR\x06remove\"\x16\n" +
+	"\x06remove\x18\x03 \x03(\tR\x06remove\x12\x14\n" +
+	"\x05force\x18\x04 \x01(\bR\x05force\"\x16\n" +
 	"\x14ChangeConsumersReply\"A\n" +
 	"\x13WatchCallersRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x10\n" +

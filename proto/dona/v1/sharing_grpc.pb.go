@@ -50,7 +50,8 @@ type SharingClient interface {
 	//   more than 500.
 	// - NOT_FOUND: a consumer to remove is not in the rule.
 	// - FAILED_PRECONDITION: the service is in use and admits everyone without a rule, or it
-	//   would still admit a removed consumer.
+	//   would still admit a removed consumer. Reason `cuts_off_callers`: a connected caller that
+	//   remove does not name would lose access, and force is not set.
 	// - RESOURCE_EXHAUSTED: the service limit is reached.
 	//
 	// Durability: durable.
@@ -123,7 +124,8 @@ type SharingServer interface {
 	//   more than 500.
 	// - NOT_FOUND: a consumer to remove is not in the rule.
 	// - FAILED_PRECONDITION: the service is in use and admits everyone without a rule, or it
-	//   would still admit a removed consumer.
+	//   would still admit a removed consumer. Reason `cuts_off_callers`: a connected caller that
+	//   remove does not name would lose access, and force is not set.
 	// - RESOURCE_EXHAUSTED: the service limit is reached.
 	//
 	// Durability: durable.

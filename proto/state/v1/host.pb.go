@@ -258,8 +258,9 @@ func (x *Adopted) GetHeld() bool {
 // store/restored: the latest restore from a backup, or adoption.
 type Restored struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	SinceMs       int64                  `protobuf:"varint,1,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"` // store clock, when a host first used the data
-	Unconfirmed   bool                   `protobuf:"varint,2,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`        // a backup was restored, and no operator has released it
+	SinceMs       int64                  `protobuf:"varint,1,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`          // store clock, when a host first used the data
+	Unconfirmed   bool                   `protobuf:"varint,2,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`                 // a backup was restored, and no operator has released it
+	ReleasedMs    int64                  `protobuf:"varint,3,opt,name=released_ms,json=releasedMs,proto3" json:"released_ms,omitempty"` // store clock, of the latest release
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -308,13 +309,21 @@ func (x *Restored) GetUnconfirmed() bool {
 	return false
 }
 
+func (x *Restored) GetReleasedMs() int64 {
+	if x != nil {
+		return x.ReleasedMs
+	}
+	return 0
+}
+
 // store/replicas: how many replicas a hard write waits for, as the host says that set
 // it last. A change of it is in the audit chain of the hosts.
 type Replicas struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Count         uint32                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Count           uint32                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	ReplicationOnly bool                   `protobuf:"varint,2,opt,name=replication_only,json=replicationOnly,proto3" json:"replication_only,omitempty"` // see store.redis.replication_only
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Replicas) Reset() {
@@ -352,6 +361,13 @@ func (x *Replicas) GetCount() uint32 {
 		return x.Count
 	}
 	return 0
+}
+
+func (x *Replicas) GetReplicationOnly() bool {
+	if x != nil {
+		return x.ReplicationOnly
+	}
+	return false
 }
 
 // store/owner: whose data the store holds. A host of another trust domain must not use
@@ -686,12 +702,15 @@ const file_state_v1_host_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
 	"generation\x12\x12\n" +
-	"\x04held\x18\x02 \x01(\bR\x04held\"G\n" +
+	"\x04held\x18\x02 \x01(\bR\x04held\"h\n" +
 	"\bRestored\x12\x19\n" +
 	"\bsince_ms\x18\x01 \x01(\x03R\asinceMs\x12 \n" +
-	"\vunconfirmed\x18\x02 \x01(\bR\vunconfirmed\" \n" +
+	"\vunconfirmed\x18\x02 \x01(\bR\vunconfirmed\x12\x1f\n" +
+	"\vreleased_ms\x18\x03 \x01(\x03R\n" +
+	"releasedMs\"K\n" +
 	"\bReplicas\x12\x14\n" +
-	"\x05count\x18\x01 \x01(\rR\x05count\"*\n" +
+	"\x05count\x18\x01 \x01(\rR\x05count\x12)\n" +
+	"\x10replication_only\x18\x02 \x01(\bR\x0freplicationOnly\"*\n" +
 	"\x05Owner\x12!\n" +
 	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\"\xf3\x01\n" +
 	"\n" +

@@ -745,6 +745,7 @@ type LatestFailure struct {
 	Redirect       v1.RedirectKind        `protobuf:"varint,3,opt,name=redirect,proto3,enum=dona.v1.RedirectKind" json:"redirect,omitempty"`
 	ReceivedUnix   int64                  `protobuf:"varint,4,opt,name=received_unix,json=receivedUnix,proto3" json:"received_unix,omitempty"`
 	SuspectedSince uint32                 `protobuf:"varint,5,opt,name=suspected_since,json=suspectedSince,proto3" json:"suspected_since,omitempty"` // in the service's log: when the current suspicion began, in Unix time
+	Credentials    bool                   `protobuf:"varint,6,opt,name=credentials,proto3" json:"credentials,omitempty"`                             // some request with this symptom may have had credentials
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -812,6 +813,13 @@ func (x *LatestFailure) GetSuspectedSince() uint32 {
 		return x.SuspectedSince
 	}
 	return 0
+}
+
+func (x *LatestFailure) GetCredentials() bool {
+	if x != nil {
+		return x.Credentials
+	}
+	return false
 }
 
 // What the last tick concluded from a service's outcomes.
@@ -1498,13 +1506,14 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"\x06shapes\x18\f \x03(\v2\x14.dona.v1.ShapeChangeR\x06shapes\x12\x1d\n" +
 	"\n" +
 	"usual_rate\x18\r \x01(\x02R\tusualRate\x12\x1c\n" +
-	"\tregressed\x18\x0e \x03(\aR\tregressed\"\xbe\x01\n" +
+	"\tregressed\x18\x0e \x03(\aR\tregressed\"\xe0\x01\n" +
 	"\rLatestFailure\x12\x18\n" +
 	"\asymptom\x18\x01 \x01(\tR\asymptom\x12\x12\n" +
 	"\x04code\x18\x02 \x01(\tR\x04code\x121\n" +
 	"\bredirect\x18\x03 \x01(\x0e2\x15.dona.v1.RedirectKindR\bredirect\x12#\n" +
 	"\rreceived_unix\x18\x04 \x01(\x03R\freceivedUnix\x12'\n" +
-	"\x0fsuspected_since\x18\x05 \x01(\rR\x0esuspectedSince\"\x83\x02\n" +
+	"\x0fsuspected_since\x18\x05 \x01(\rR\x0esuspectedSince\x12 \n" +
+	"\vcredentials\x18\x06 \x01(\bR\vcredentials\"\x83\x02\n" +
 	"\n" +
 	"Suspicions\x12)\n" +
 	"\x05watch\x18\x01 \x01(\v2\x13.dona.v1.RouteWatchR\x05watch\x12\x1a\n" +

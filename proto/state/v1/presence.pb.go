@@ -21,6 +21,58 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type DeniedCaller_Cause int32
+
+const (
+	DeniedCaller_CAUSE_UNSPECIFIED DeniedCaller_Cause = 0
+	DeniedCaller_CAUSE_CONSUMER    DeniedCaller_Cause = 1 // the sharing rule does not list the caller
+	DeniedCaller_CAUSE_REGION      DeniedCaller_Cause = 2 // it lists the caller, but not its region
+	DeniedCaller_CAUSE_UNPLACED    DeniedCaller_Cause = 3
+)
+
+// Enum value maps for DeniedCaller_Cause.
+var (
+	DeniedCaller_Cause_name = map[int32]string{
+		0: "CAUSE_UNSPECIFIED",
+		1: "CAUSE_CONSUMER",
+		2: "CAUSE_REGION",
+		3: "CAUSE_UNPLACED",
+	}
+	DeniedCaller_Cause_value = map[string]int32{
+		"CAUSE_UNSPECIFIED": 0,
+		"CAUSE_CONSUMER":    1,
+		"CAUSE_REGION":      2,
+		"CAUSE_UNPLACED":    3,
+	}
+)
+
+func (x DeniedCaller_Cause) Enum() *DeniedCaller_Cause {
+	p := new(DeniedCaller_Cause)
+	*p = x
+	return p
+}
+
+func (x DeniedCaller_Cause) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (DeniedCaller_Cause) Descriptor() protoreflect.EnumDescriptor {
+	return file_state_v1_presence_proto_enumTypes[0].Descriptor()
+}
+
+func (DeniedCaller_Cause) Type() protoreflect.EnumType {
+	return &file_state_v1_presence_proto_enumTypes[0]
+}
+
+func (x DeniedCaller_Cause) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use DeniedCaller_Cause.Descriptor instead.
+func (DeniedCaller_Cause) EnumDescriptor() ([]byte, []int) {
+	return file_state_v1_presence_proto_rawDescGZIP(), []int{3, 0}
+}
+
 type Caller_Kind int32
 
 const (
@@ -54,11 +106,11 @@ func (x Caller_Kind) String() string {
 }
 
 func (Caller_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_state_v1_presence_proto_enumTypes[0].Descriptor()
+	return file_state_v1_presence_proto_enumTypes[1].Descriptor()
 }
 
 func (Caller_Kind) Type() protoreflect.EnumType {
-	return &file_state_v1_presence_proto_enumTypes[0]
+	return &file_state_v1_presence_proto_enumTypes[1]
 }
 
 func (x Caller_Kind) Number() protoreflect.EnumNumber {
@@ -67,7 +119,7 @@ func (x Caller_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Caller_Kind.Descriptor instead.
 func (Caller_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_state_v1_presence_proto_rawDescGZIP(), []int{4, 0}
+	return file_state_v1_presence_proto_rawDescGZIP(), []int{5, 0}
 }
 
 // presence/client/<hash of its name>. A client that watches services, or did so recently. It is in
@@ -160,8 +212,9 @@ func (x *Presence) GetMissingMs() int64 {
 // The watches of a client on one host process.
 type PresenceSession struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Process       string                 `protobuf:"bytes,1,opt,name=process,proto3" json:"process,omitempty"`   // as in HostRecord
-	Services      []string               `protobuf:"bytes,2,rep,name=services,proto3" json:"services,omitempty"` // sorted
+	Process       string                 `protobuf:"bytes,1,opt,name=process,proto3" json:"process,omitempty"`                            // as in HostRecord
+	Services      []string               `protobuf:"bytes,2,rep,name=services,proto3" json:"services,omitempty"`                          // sorted
+	WithoutMtls   []string               `protobuf:"bytes,3,rep,name=without_mtls,json=withoutMtls,proto3" json:"without_mtls,omitempty"` // those of them that it cannot call over mTLS
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -210,11 +263,19 @@ func (x *PresenceSession) GetServices() []string {
 	return nil
 }
 
+func (x *PresenceSession) GetWithoutMtls() []string {
+	if x != nil {
+		return x.WithoutMtls
+	}
+	return nil
+}
+
 // presence/host/<host> <process>; index presence/hosts, with the score 1 if the process keeps Caller
 // records. The callers of a host process whose region is unknown or doubtful. Best-effort.
 type PresenceProblems struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Problems      []*PresenceProblem     `protobuf:"bytes,1,rep,name=problems,proto3" json:"problems,omitempty"`
+	Denied        []*DeniedCaller        `protobuf:"bytes,2,rep,name=denied,proto3" json:"denied,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -256,6 +317,98 @@ func (x *PresenceProblems) GetProblems() []*PresenceProblem {
 	return nil
 }
 
+func (x *PresenceProblems) GetDenied() []*DeniedCaller {
+	if x != nil {
+		return x.Denied
+	}
+	return nil
+}
+
+// The instances of a caller that get no endpoint of a service for the same reason.
+type DeniedCaller struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"` // that they try to use
+	Caller        string                 `protobuf:"bytes,2,opt,name=caller,proto3" json:"caller,omitempty"`   // their own service; empty = unknown
+	Cause         DeniedCaller_Cause     `protobuf:"varint,3,opt,name=cause,proto3,enum=state.v1.DeniedCaller_Cause" json:"cause,omitempty"`
+	Region        string                 `protobuf:"bytes,4,opt,name=region,proto3" json:"region,omitempty"`    // as they declare it; not with CAUSE_CONSUMER
+	Address       string                 `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`  // with CAUSE_UNPLACED: the IP address of one of them
+	Lasting       bool                   `protobuf:"varint,6,opt,name=lasting,proto3" json:"lasting,omitempty"` // they have kept trying, which raises an alarm
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeniedCaller) Reset() {
+	*x = DeniedCaller{}
+	mi := &file_state_v1_presence_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeniedCaller) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeniedCaller) ProtoMessage() {}
+
+func (x *DeniedCaller) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_presence_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeniedCaller.ProtoReflect.Descriptor instead.
+func (*DeniedCaller) Descriptor() ([]byte, []int) {
+	return file_state_v1_presence_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *DeniedCaller) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *DeniedCaller) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
+func (x *DeniedCaller) GetCause() DeniedCaller_Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return DeniedCaller_CAUSE_UNSPECIFIED
+}
+
+func (x *DeniedCaller) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+func (x *DeniedCaller) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *DeniedCaller) GetLasting() bool {
+	if x != nil {
+		return x.Lasting
+	}
+	return false
+}
+
 type PresenceProblem struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"` // that they watch
@@ -266,7 +419,7 @@ type PresenceProblem struct {
 
 func (x *PresenceProblem) Reset() {
 	*x = PresenceProblem{}
-	mi := &file_state_v1_presence_proto_msgTypes[3]
+	mi := &file_state_v1_presence_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -278,7 +431,7 @@ func (x *PresenceProblem) String() string {
 func (*PresenceProblem) ProtoMessage() {}
 
 func (x *PresenceProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_presence_proto_msgTypes[3]
+	mi := &file_state_v1_presence_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -291,7 +444,7 @@ func (x *PresenceProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PresenceProblem.ProtoReflect.Descriptor instead.
 func (*PresenceProblem) Descriptor() ([]byte, []int) {
-	return file_state_v1_presence_proto_rawDescGZIP(), []int{3}
+	return file_state_v1_presence_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *PresenceProblem) GetService() string {
@@ -339,7 +492,7 @@ type Caller struct {
 
 func (x *Caller) Reset() {
 	*x = Caller{}
-	mi := &file_state_v1_presence_proto_msgTypes[4]
+	mi := &file_state_v1_presence_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -351,7 +504,7 @@ func (x *Caller) String() string {
 func (*Caller) ProtoMessage() {}
 
 func (x *Caller) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_presence_proto_msgTypes[4]
+	mi := &file_state_v1_presence_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -364,7 +517,7 @@ func (x *Caller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Caller.ProtoReflect.Descriptor instead.
 func (*Caller) Descriptor() ([]byte, []int) {
-	return file_state_v1_presence_proto_rawDescGZIP(), []int{4}
+	return file_state_v1_presence_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Caller) GetKind() Caller_Kind {
@@ -512,7 +665,7 @@ type CallerWatch struct {
 
 func (x *CallerWatch) Reset() {
 	*x = CallerWatch{}
-	mi := &file_state_v1_presence_proto_msgTypes[5]
+	mi := &file_state_v1_presence_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -524,7 +677,7 @@ func (x *CallerWatch) String() string {
 func (*CallerWatch) ProtoMessage() {}
 
 func (x *CallerWatch) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_presence_proto_msgTypes[5]
+	mi := &file_state_v1_presence_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -537,7 +690,7 @@ func (x *CallerWatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerWatch.ProtoReflect.Descriptor instead.
 func (*CallerWatch) Descriptor() ([]byte, []int) {
-	return file_state_v1_presence_proto_rawDescGZIP(), []int{5}
+	return file_state_v1_presence_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CallerWatch) GetService() string {
@@ -580,7 +733,7 @@ type MergedCallers struct {
 
 func (x *MergedCallers) Reset() {
 	*x = MergedCallers{}
-	mi := &file_state_v1_presence_proto_msgTypes[6]
+	mi := &file_state_v1_presence_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -592,7 +745,7 @@ func (x *MergedCallers) String() string {
 func (*MergedCallers) ProtoMessage() {}
 
 func (x *MergedCallers) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_presence_proto_msgTypes[6]
+	mi := &file_state_v1_presence_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -605,7 +758,7 @@ func (x *MergedCallers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergedCallers.ProtoReflect.Descriptor instead.
 func (*MergedCallers) Descriptor() ([]byte, []int) {
-	return file_state_v1_presence_proto_rawDescGZIP(), []int{6}
+	return file_state_v1_presence_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *MergedCallers) GetCount() uint32 {
@@ -642,7 +795,7 @@ type Account struct {
 
 func (x *Account) Reset() {
 	*x = Account{}
-	mi := &file_state_v1_presence_proto_msgTypes[7]
+	mi := &file_state_v1_presence_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -654,7 +807,7 @@ func (x *Account) String() string {
 func (*Account) ProtoMessage() {}
 
 func (x *Account) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_presence_proto_msgTypes[7]
+	mi := &file_state_v1_presence_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -667,7 +820,7 @@ func (x *Account) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Account.ProtoReflect.Descriptor instead.
 func (*Account) Descriptor() ([]byte, []int) {
-	return file_state_v1_presence_proto_rawDescGZIP(), []int{7}
+	return file_state_v1_presence_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Account) GetCalls() uint64 {
@@ -710,12 +863,26 @@ const file_state_v1_presence_proto_rawDesc = "" +
 	"\aingress\x18\x04 \x01(\bR\aingress\x125\n" +
 	"\bsessions\x18\x05 \x03(\v2\x19.state.v1.PresenceSessionR\bsessions\x12\x1d\n" +
 	"\n" +
-	"missing_ms\x18\x06 \x01(\x03R\tmissingMsJ\x04\b\a\x10\b\"G\n" +
+	"missing_ms\x18\x06 \x01(\x03R\tmissingMsJ\x04\b\a\x10\b\"j\n" +
 	"\x0fPresenceSession\x12\x18\n" +
 	"\aprocess\x18\x01 \x01(\tR\aprocess\x12\x1a\n" +
-	"\bservices\x18\x02 \x03(\tR\bservices\"I\n" +
+	"\bservices\x18\x02 \x03(\tR\bservices\x12!\n" +
+	"\fwithout_mtls\x18\x03 \x03(\tR\vwithoutMtls\"y\n" +
 	"\x10PresenceProblems\x125\n" +
-	"\bproblems\x18\x01 \x03(\v2\x19.state.v1.PresenceProblemR\bproblems\"?\n" +
+	"\bproblems\x18\x01 \x03(\v2\x19.state.v1.PresenceProblemR\bproblems\x12.\n" +
+	"\x06denied\x18\x02 \x03(\v2\x16.state.v1.DeniedCallerR\x06denied\"\x9a\x02\n" +
+	"\fDeniedCaller\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x16\n" +
+	"\x06caller\x18\x02 \x01(\tR\x06caller\x122\n" +
+	"\x05cause\x18\x03 \x01(\x0e2\x1c.state.v1.DeniedCaller.CauseR\x05cause\x12\x16\n" +
+	"\x06region\x18\x04 \x01(\tR\x06region\x12\x18\n" +
+	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x18\n" +
+	"\alasting\x18\x06 \x01(\bR\alasting\"X\n" +
+	"\x05Cause\x12\x15\n" +
+	"\x11CAUSE_UNSPECIFIED\x10\x00\x12\x12\n" +
+	"\x0eCAUSE_CONSUMER\x10\x01\x12\x10\n" +
+	"\fCAUSE_REGION\x10\x02\x12\x12\n" +
+	"\x0eCAUSE_UNPLACED\x10\x03\"?\n" +
 	"\x0fPresenceProblem\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\"\xa2\x05\n" +
@@ -776,31 +943,35 @@ func file_state_v1_presence_proto_rawDescGZIP() []byte {
 	return file_state_v1_presence_proto_rawDescData
 }
 
-var file_state_v1_presence_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_state_v1_presence_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_state_v1_presence_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_state_v1_presence_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_state_v1_presence_proto_goTypes = []any{
-	(Caller_Kind)(0),         // 0: state.v1.Caller.Kind
-	(*Presence)(nil),         // 1: state.v1.Presence
-	(*PresenceSession)(nil),  // 2: state.v1.PresenceSession
-	(*PresenceProblems)(nil), // 3: state.v1.PresenceProblems
-	(*PresenceProblem)(nil),  // 4: state.v1.PresenceProblem
-	(*Caller)(nil),           // 5: state.v1.Caller
-	(*CallerWatch)(nil),      // 6: state.v1.CallerWatch
-	(*MergedCallers)(nil),    // 7: state.v1.MergedCallers
-	(*Account)(nil),          // 8: state.v1.Account
+	(DeniedCaller_Cause)(0),  // 0: state.v1.DeniedCaller.Cause
+	(Caller_Kind)(0),         // 1: state.v1.Caller.Kind
+	(*Presence)(nil),         // 2: state.v1.Presence
+	(*PresenceSession)(nil),  // 3: state.v1.PresenceSession
+	(*PresenceProblems)(nil), // 4: state.v1.PresenceProblems
+	(*DeniedCaller)(nil),     // 5: state.v1.DeniedCaller
+	(*PresenceProblem)(nil),  // 6: state.v1.PresenceProblem
+	(*Caller)(nil),           // 7: state.v1.Caller
+	(*CallerWatch)(nil),      // 8: state.v1.CallerWatch
+	(*MergedCallers)(nil),    // 9: state.v1.MergedCallers
+	(*Account)(nil),          // 10: state.v1.Account
 }
 var file_state_v1_presence_proto_depIdxs = []int32{
-	2, // 0: state.v1.Presence.sessions:type_name -> state.v1.PresenceSession
-	4, // 1: state.v1.PresenceProblems.problems:type_name -> state.v1.PresenceProblem
-	0, // 2: state.v1.Caller.kind:type_name -> state.v1.Caller.Kind
-	6, // 3: state.v1.Caller.watches:type_name -> state.v1.CallerWatch
-	8, // 4: state.v1.Caller.account:type_name -> state.v1.Account
-	7, // 5: state.v1.Caller.merged:type_name -> state.v1.MergedCallers
-	6, // [6:6] is the sub-list for method output_type
-	6, // [6:6] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	3,  // 0: state.v1.Presence.sessions:type_name -> state.v1.PresenceSession
+	6,  // 1: state.v1.PresenceProblems.problems:type_name -> state.v1.PresenceProblem
+	5,  // 2: state.v1.PresenceProblems.denied:type_name -> state.v1.DeniedCaller
+	0,  // 3: state.v1.DeniedCaller.cause:type_name -> state.v1.DeniedCaller.Cause
+	1,  // 4: state.v1.Caller.kind:type_name -> state.v1.Caller.Kind
+	8,  // 5: state.v1.Caller.watches:type_name -> state.v1.CallerWatch
+	10, // 6: state.v1.Caller.account:type_name -> state.v1.Account
+	9,  // 7: state.v1.Caller.merged:type_name -> state.v1.MergedCallers
+	8,  // [8:8] is the sub-list for method output_type
+	8,  // [8:8] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_presence_proto_init() }
@@ -813,8 +984,8 @@ func file_state_v1_presence_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_presence_proto_rawDesc), len(file_state_v1_presence_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   8,
+			NumEnums:      2,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -91,12 +91,15 @@ type Rollout struct {
 	SharedFault           bool                     `protobuf:"varint,69,opt,name=shared_fault,json=sharedFault,proto3" json:"shared_fault,omitempty"`                                // compare gate: at the last tick, it waited because stable has the symptom too
 	Cause                 *RolloutCause            `protobuf:"bytes,70,opt,name=cause,proto3" json:"cause,omitempty"`
 	// Only for its summary:
-	LostContent      bool            `protobuf:"varint,71,opt,name=lost_content,json=lostContent,proto3" json:"lost_content,omitempty"`                  // the page that failed the rehearsal shows something else, whatever the name of its symptom
-	CancelledVariant string          `protobuf:"bytes,72,opt,name=cancelled_variant,json=cancelledVariant,proto3" json:"cancelled_variant,omitempty"`    // a return to an earlier variant: the canary of the rollout that it has ended
-	SharedFaultEnded bool            `protobuf:"varint,73,opt,name=shared_fault_ended,json=sharedFaultEnded,proto3" json:"shared_fault_ended,omitempty"` // with shared_fault: the symptom has stopped, and it waited to see whether that lasts
-	Tests            *v1.TestSummary `protobuf:"bytes,74,opt,name=tests,proto3" json:"tests,omitempty"`                                                  // of the canary's own tests, once they are reported
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	LostContent       bool            `protobuf:"varint,71,opt,name=lost_content,json=lostContent,proto3" json:"lost_content,omitempty"`                  // the page that failed the rehearsal shows something else, whatever the name of its symptom
+	CancelledVariant  string          `protobuf:"bytes,72,opt,name=cancelled_variant,json=cancelledVariant,proto3" json:"cancelled_variant,omitempty"`    // a return to an earlier variant: the canary of the rollout that it has ended
+	Promotion         *Rollout        `protobuf:"bytes,75,opt,name=promotion,proto3" json:"promotion,omitempty"`                                          // while an operator's rollback after the promotion is deferred: the record before it
+	CancelledRollback string          `protobuf:"bytes,76,opt,name=cancelled_rollback,json=cancelledRollback,proto3" json:"cancelled_rollback,omitempty"` // SUPERSEDED: the reason of the deferred rollback that never completed
+	SharedFaultEnded  bool            `protobuf:"varint,73,opt,name=shared_fault_ended,json=sharedFaultEnded,proto3" json:"shared_fault_ended,omitempty"` // with shared_fault: the symptom has stopped, and it waited to see whether that lasts
+	Tests             *v1.TestSummary `protobuf:"bytes,74,opt,name=tests,proto3" json:"tests,omitempty"`                                                  // of the canary's own tests, once they are reported
+	RestoredMs        int64           `protobuf:"varint,77,opt,name=restored_ms,json=restoredMs,proto3" json:"restored_ms,omitempty"`                     // Restored.since_ms of the latest restore or adoption that has paused it
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Rollout) Reset() {
@@ -591,6 +594,20 @@ func (x *Rollout) GetCancelledVariant() string {
 	return ""
 }
 
+func (x *Rollout) GetPromotion() *Rollout {
+	if x != nil {
+		return x.Promotion
+	}
+	return nil
+}
+
+func (x *Rollout) GetCancelledRollback() string {
+	if x != nil {
+		return x.CancelledRollback
+	}
+	return ""
+}
+
 func (x *Rollout) GetSharedFaultEnded() bool {
 	if x != nil {
 		return x.SharedFaultEnded
@@ -603,6 +620,13 @@ func (x *Rollout) GetTests() *v1.TestSummary {
 		return x.Tests
 	}
 	return nil
+}
+
+func (x *Rollout) GetRestoredMs() int64 {
+	if x != nil {
+		return x.RestoredMs
+	}
+	return 0
 }
 
 // The facts of Rollout.reason. They are valid only while the checksum matches the reason; otherwise
@@ -2097,7 +2121,7 @@ var File_state_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\xed\x15\n" +
+	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\xee\x16\n" +
 	"\aRollout\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x122\n" +
@@ -2179,9 +2203,13 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\fshared_fault\x18E \x01(\bR\vsharedFault\x12,\n" +
 	"\x05cause\x18F \x01(\v2\x16.state.v1.RolloutCauseR\x05cause\x12!\n" +
 	"\flost_content\x18G \x01(\bR\vlostContent\x12+\n" +
-	"\x11cancelled_variant\x18H \x01(\tR\x10cancelledVariant\x12,\n" +
+	"\x11cancelled_variant\x18H \x01(\tR\x10cancelledVariant\x12/\n" +
+	"\tpromotion\x18K \x01(\v2\x11.state.v1.RolloutR\tpromotion\x12-\n" +
+	"\x12cancelled_rollback\x18L \x01(\tR\x11cancelledRollback\x12,\n" +
 	"\x12shared_fault_ended\x18I \x01(\bR\x10sharedFaultEnded\x12*\n" +
-	"\x05tests\x18J \x01(\v2\x14.dona.v1.TestSummaryR\x05tests\"\x8c\x01\n" +
+	"\x05tests\x18J \x01(\v2\x14.dona.v1.TestSummaryR\x05tests\x12\x1f\n" +
+	"\vrestored_ms\x18M \x01(\x03R\n" +
+	"restoredMs\"\x8c\x01\n" +
 	"\fRolloutCause\x122\n" +
 	"\x05cause\x18\x01 \x01(\x0e2\x1c.dona.v1.RolloutStatus.CauseR\x05cause\x12%\n" +
 	"\x0ebreached_check\x18\x02 \x01(\tR\rbreachedCheck\x12!\n" +
@@ -2384,38 +2412,39 @@ var file_state_v1_rollout_proto_depIdxs = []int32{
 	23, // 11: state.v1.Rollout.after_promotion:type_name -> dona.v1.AfterPromotionStatus
 	21, // 12: state.v1.Rollout.after_promotion_results:type_name -> dona.v1.AnalysisResult
 	1,  // 13: state.v1.Rollout.cause:type_name -> state.v1.RolloutCause
-	24, // 14: state.v1.Rollout.tests:type_name -> dona.v1.TestSummary
-	25, // 15: state.v1.RolloutCause.cause:type_name -> dona.v1.RolloutStatus.Cause
-	5,  // 16: state.v1.OpenReports.reports:type_name -> state.v1.OpenReport
-	26, // 17: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
-	13, // 18: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
-	13, // 19: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
-	13, // 20: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
-	13, // 21: state.v1.StepCounts.late_stable:type_name -> state.v1.Histogram
-	13, // 22: state.v1.StepCounts.earlier_stable:type_name -> state.v1.Histogram
-	9,  // 23: state.v1.StepCounts.callers:type_name -> state.v1.CallerCounts
-	7,  // 24: state.v1.StepCounts.routes:type_name -> state.v1.RouteCounts
-	9,  // 25: state.v1.StepCounts.endpoints:type_name -> state.v1.CallerCounts
-	8,  // 26: state.v1.RouteCounts.step:type_name -> state.v1.VariantCounts
-	8,  // 27: state.v1.RouteCounts.total:type_name -> state.v1.VariantCounts
-	12, // 28: state.v1.Window.buckets:type_name -> state.v1.Bucket
-	13, // 29: state.v1.Window.earlier:type_name -> state.v1.Histogram
-	11, // 30: state.v1.Window.observations:type_name -> state.v1.Observation
-	13, // 31: state.v1.Bucket.calls:type_name -> state.v1.Histogram
-	15, // 32: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
-	27, // 33: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
-	28, // 34: state.v1.QueryResult.values:type_name -> plugin.v1.ValueRange
-	17, // 35: state.v1.BakeCalls.used:type_name -> state.v1.UsedPage
-	18, // 36: state.v1.BakeCalls.evidence:type_name -> state.v1.BakeEvidence
-	29, // 37: state.v1.BakeEvidence.settings:type_name -> dona.v1.BakeSettings
-	19, // 38: state.v1.BakeEvidence.spec:type_name -> dona.v1.StartRolloutRequest
-	17, // 39: state.v1.BakeEvidence.usual:type_name -> state.v1.UsedPage
-	17, // 40: state.v1.BakeEvidence.unused:type_name -> state.v1.UsedPage
-	41, // [41:41] is the sub-list for method output_type
-	41, // [41:41] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	0,  // 14: state.v1.Rollout.promotion:type_name -> state.v1.Rollout
+	24, // 15: state.v1.Rollout.tests:type_name -> dona.v1.TestSummary
+	25, // 16: state.v1.RolloutCause.cause:type_name -> dona.v1.RolloutStatus.Cause
+	5,  // 17: state.v1.OpenReports.reports:type_name -> state.v1.OpenReport
+	26, // 18: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
+	13, // 19: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
+	13, // 20: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
+	13, // 21: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
+	13, // 22: state.v1.StepCounts.late_stable:type_name -> state.v1.Histogram
+	13, // 23: state.v1.StepCounts.earlier_stable:type_name -> state.v1.Histogram
+	9,  // 24: state.v1.StepCounts.callers:type_name -> state.v1.CallerCounts
+	7,  // 25: state.v1.StepCounts.routes:type_name -> state.v1.RouteCounts
+	9,  // 26: state.v1.StepCounts.endpoints:type_name -> state.v1.CallerCounts
+	8,  // 27: state.v1.RouteCounts.step:type_name -> state.v1.VariantCounts
+	8,  // 28: state.v1.RouteCounts.total:type_name -> state.v1.VariantCounts
+	12, // 29: state.v1.Window.buckets:type_name -> state.v1.Bucket
+	13, // 30: state.v1.Window.earlier:type_name -> state.v1.Histogram
+	11, // 31: state.v1.Window.observations:type_name -> state.v1.Observation
+	13, // 32: state.v1.Bucket.calls:type_name -> state.v1.Histogram
+	15, // 33: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
+	27, // 34: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
+	28, // 35: state.v1.QueryResult.values:type_name -> plugin.v1.ValueRange
+	17, // 36: state.v1.BakeCalls.used:type_name -> state.v1.UsedPage
+	18, // 37: state.v1.BakeCalls.evidence:type_name -> state.v1.BakeEvidence
+	29, // 38: state.v1.BakeEvidence.settings:type_name -> dona.v1.BakeSettings
+	19, // 39: state.v1.BakeEvidence.spec:type_name -> dona.v1.StartRolloutRequest
+	17, // 40: state.v1.BakeEvidence.usual:type_name -> state.v1.UsedPage
+	17, // 41: state.v1.BakeEvidence.unused:type_name -> state.v1.UsedPage
+	42, // [42:42] is the sub-list for method output_type
+	42, // [42:42] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_rollout_proto_init() }

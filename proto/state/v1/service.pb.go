@@ -25,6 +25,56 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Whether the mTLS ports accept plaintext.
+type PlaintextRule_Ports int32
+
+const (
+	PlaintextRule_PORTS_UNSPECIFIED PlaintextRule_Ports = 0 // an earlier release wrote the rule; treated as kept until a host has reviewed it
+	PlaintextRule_PORTS_CLOSED      PlaintextRule_Ports = 1
+	PlaintextRule_PORTS_KEPT        PlaintextRule_Ports = 2 // they had a plaintext caller in the day before that review
+)
+
+// Enum value maps for PlaintextRule_Ports.
+var (
+	PlaintextRule_Ports_name = map[int32]string{
+		0: "PORTS_UNSPECIFIED",
+		1: "PORTS_CLOSED",
+		2: "PORTS_KEPT",
+	}
+	PlaintextRule_Ports_value = map[string]int32{
+		"PORTS_UNSPECIFIED": 0,
+		"PORTS_CLOSED":      1,
+		"PORTS_KEPT":        2,
+	}
+)
+
+func (x PlaintextRule_Ports) Enum() *PlaintextRule_Ports {
+	p := new(PlaintextRule_Ports)
+	*p = x
+	return p
+}
+
+func (x PlaintextRule_Ports) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PlaintextRule_Ports) Descriptor() protoreflect.EnumDescriptor {
+	return file_state_v1_service_proto_enumTypes[0].Descriptor()
+}
+
+func (PlaintextRule_Ports) Type() protoreflect.EnumType {
+	return &file_state_v1_service_proto_enumTypes[0]
+}
+
+func (x PlaintextRule_Ports) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PlaintextRule_Ports.Descriptor instead.
+func (PlaintextRule_Ports) EnumDescriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{11, 0}
+}
+
 // What the callers outside every boundary may use.
 type TcpRule_Outside int32
 
@@ -63,11 +113,11 @@ func (x TcpRule_Outside) String() string {
 }
 
 func (TcpRule_Outside) Descriptor() protoreflect.EnumDescriptor {
-	return file_state_v1_service_proto_enumTypes[0].Descriptor()
+	return file_state_v1_service_proto_enumTypes[1].Descriptor()
 }
 
 func (TcpRule_Outside) Type() protoreflect.EnumType {
-	return &file_state_v1_service_proto_enumTypes[0]
+	return &file_state_v1_service_proto_enumTypes[1]
 }
 
 func (x TcpRule_Outside) Number() protoreflect.EnumNumber {
@@ -115,11 +165,11 @@ func (x VariantRecord_Stage) String() string {
 }
 
 func (VariantRecord_Stage) Descriptor() protoreflect.EnumDescriptor {
-	return file_state_v1_service_proto_enumTypes[1].Descriptor()
+	return file_state_v1_service_proto_enumTypes[2].Descriptor()
 }
 
 func (VariantRecord_Stage) Type() protoreflect.EnumType {
-	return &file_state_v1_service_proto_enumTypes[1]
+	return &file_state_v1_service_proto_enumTypes[2]
 }
 
 func (x VariantRecord_Stage) Number() protoreflect.EnumNumber {
@@ -923,8 +973,10 @@ type Connections struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	Plaintext     *PlaintextRule         `protobuf:"bytes,2,opt,name=plaintext,proto3" json:"plaintext,omitempty"`
-	Tcp           *TcpRule               `protobuf:"bytes,3,opt,name=tcp,proto3" json:"tcp,omitempty"`           // set for a TCP service
-	Handover      *Handover              `protobuf:"bytes,4,opt,name=handover,proto3" json:"handover,omitempty"` // absent if no primary has been replaced
+	Tcp           *TcpRule               `protobuf:"bytes,3,opt,name=tcp,proto3" json:"tcp,omitempty"`                                           // set for a TCP service
+	Handover      *Handover              `protobuf:"bytes,4,opt,name=handover,proto3" json:"handover,omitempty"`                                 // absent if no primary has been replaced
+	ChosenMs      int64                  `protobuf:"varint,5,opt,name=chosen_ms,json=chosenMs,proto3" json:"chosen_ms,omitempty"`                // store clock, when the primaries were chosen; 0 if they were recovered after a loss of data
+	ReportedEpoch uint64                 `protobuf:"varint,6,opt,name=reported_epoch,json=reportedEpoch,proto3" json:"reported_epoch,omitempty"` // the highest that a caller or port has reported above the rule's; the next choice exceeds it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -985,6 +1037,20 @@ func (x *Connections) GetHandover() *Handover {
 		return x.Handover
 	}
 	return nil
+}
+
+func (x *Connections) GetChosenMs() int64 {
+	if x != nil {
+		return x.ChosenMs
+	}
+	return 0
+}
+
+func (x *Connections) GetReportedEpoch() uint64 {
+	if x != nil {
+		return x.ReportedEpoch
+	}
+	return 0
 }
 
 // The progress of the latest switch of a primary.
@@ -1121,7 +1187,8 @@ func (x *FormerPrimary) GetAwaited() bool {
 type PlaintextRule struct {
 	state         protoimpl.MessageState  `protogen:"open.v1"`
 	State         v1.CallerList_Plaintext `protobuf:"varint,1,opt,name=state,proto3,enum=dona.v1.CallerList_Plaintext" json:"state,omitempty"`
-	ByAdmin       bool                    `protobuf:"varint,2,opt,name=by_admin,json=byAdmin,proto3" json:"by_admin,omitempty"` // otherwise the first endpoint with mTLS decided it
+	ByAdmin       bool                    `protobuf:"varint,2,opt,name=by_admin,json=byAdmin,proto3" json:"by_admin,omitempty"`                // otherwise the first endpoint with mTLS decided it
+	Ports         PlaintextRule_Ports     `protobuf:"varint,3,opt,name=ports,proto3,enum=state.v1.PlaintextRule_Ports" json:"ports,omitempty"` // if it is allowed, but not by an admin
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1168,6 +1235,13 @@ func (x *PlaintextRule) GetByAdmin() bool {
 		return x.ByAdmin
 	}
 	return false
+}
+
+func (x *PlaintextRule) GetPorts() PlaintextRule_Ports {
+	if x != nil {
+		return x.Ports
+	}
+	return PlaintextRule_PORTS_UNSPECIFIED
 }
 
 // Which endpoint the callers of a TCP service use.
@@ -1544,8 +1618,12 @@ type SilentEndpoint struct {
 	ServedMs       int64                  `protobuf:"varint,5,opt,name=served_ms,json=servedMs,proto3" json:"served_ms,omitempty"` // since_ms, or the time of a later successful call
 	Replica        bool                   `protobuf:"varint,6,opt,name=replica,proto3" json:"replica,omitempty"`
 	FailingSinceMs int64                  `protobuf:"varint,7,opt,name=failing_since_ms,json=failingSinceMs,proto3" json:"failing_since_ms,omitempty"` // of the first failed call after the last successful one; 0 = none
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	FailedMs       int64                  `protobuf:"varint,8,opt,name=failed_ms,json=failedMs,proto3" json:"failed_ms,omitempty"`                     // of a recent one of those failed calls
+	// The latest time until which callers have reached it without a gap of a minute; 0 = since_ms.
+	ReachedMs     int64 `protobuf:"varint,9,opt,name=reached_ms,json=reachedMs,proto3" json:"reached_ms,omitempty"`
+	ConfirmedMs   int64 `protobuf:"varint,10,opt,name=confirmed_ms,json=confirmedMs,proto3" json:"confirmed_ms,omitempty"` // see dona.v1.LastResortEndpoint.confirmed_unix_ms
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SilentEndpoint) Reset() {
@@ -1623,6 +1701,27 @@ func (x *SilentEndpoint) GetReplica() bool {
 func (x *SilentEndpoint) GetFailingSinceMs() int64 {
 	if x != nil {
 		return x.FailingSinceMs
+	}
+	return 0
+}
+
+func (x *SilentEndpoint) GetFailedMs() int64 {
+	if x != nil {
+		return x.FailedMs
+	}
+	return 0
+}
+
+func (x *SilentEndpoint) GetReachedMs() int64 {
+	if x != nil {
+		return x.ReachedMs
+	}
+	return 0
+}
+
+func (x *SilentEndpoint) GetConfirmedMs() int64 {
+	if x != nil {
+		return x.ConfirmedMs
 	}
 	return 0
 }
@@ -3753,12 +3852,14 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x10\n" +
-	"\x0e_after_version\"\xb3\x01\n" +
+	"\x0e_after_version\"\xf7\x01\n" +
 	"\vConnections\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x125\n" +
 	"\tplaintext\x18\x02 \x01(\v2\x17.state.v1.PlaintextRuleR\tplaintext\x12#\n" +
 	"\x03tcp\x18\x03 \x01(\v2\x11.state.v1.TcpRuleR\x03tcp\x12.\n" +
-	"\bhandover\x18\x04 \x01(\v2\x12.state.v1.HandoverR\bhandover\"q\n" +
+	"\bhandover\x18\x04 \x01(\v2\x12.state.v1.HandoverR\bhandover\x12\x1b\n" +
+	"\tchosen_ms\x18\x05 \x01(\x03R\bchosenMs\x12%\n" +
+	"\x0ereported_epoch\x18\x06 \x01(\x04R\rreportedEpoch\"q\n" +
 	"\bHandover\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12/\n" +
 	"\x06former\x18\x02 \x03(\v2\x17.state.v1.FormerPrimaryR\x06former\x12\x1e\n" +
@@ -3769,10 +3870,16 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\bendpoint\x18\x01 \x01(\v2\x19.state.v1.PrimaryEndpointR\bendpoint\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06fenced\x18\x03 \x01(\bR\x06fenced\x12\x18\n" +
-	"\aawaited\x18\x04 \x01(\bR\aawaited\"_\n" +
+	"\aawaited\x18\x04 \x01(\bR\aawaited\"\xd6\x01\n" +
 	"\rPlaintextRule\x123\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1d.dona.v1.CallerList.PlaintextR\x05state\x12\x19\n" +
-	"\bby_admin\x18\x02 \x01(\bR\abyAdmin\"\xca\x04\n" +
+	"\bby_admin\x18\x02 \x01(\bR\abyAdmin\x123\n" +
+	"\x05ports\x18\x03 \x01(\x0e2\x1d.state.v1.PlaintextRule.PortsR\x05ports\"@\n" +
+	"\x05Ports\x12\x15\n" +
+	"\x11PORTS_UNSPECIFIED\x10\x00\x12\x10\n" +
+	"\fPORTS_CLOSED\x10\x01\x12\x0e\n" +
+	"\n" +
+	"PORTS_KEPT\x10\x02\"\xca\x04\n" +
 	"\aTcpRule\x12>\n" +
 	"\tprimaries\x18\x01 \x03(\v2 .state.v1.TcpRule.PrimariesEntryR\tprimaries\x12\x16\n" +
 	"\x06manual\x18\x02 \x01(\bR\x06manual\x12\x18\n" +
@@ -3816,7 +3923,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"endpointId\x12 \n" +
 	"\vfingerprint\x18\x02 \x01(\fR\vfingerprint\x12\x1d\n" +
 	"\n" +
-	"expires_ms\x18\x03 \x01(\x03R\texpiresMs\"\xfc\x01\n" +
+	"expires_ms\x18\x03 \x01(\x03R\texpiresMs\"\xdb\x02\n" +
 	"\x0eSilentEndpoint\x12-\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12#\n" +
@@ -3824,7 +3931,12 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\bsince_ms\x18\x04 \x01(\x03R\asinceMs\x12\x1b\n" +
 	"\tserved_ms\x18\x05 \x01(\x03R\bservedMs\x12\x18\n" +
 	"\areplica\x18\x06 \x01(\bR\areplica\x12(\n" +
-	"\x10failing_since_ms\x18\a \x01(\x03R\x0efailingSinceMs\"I\n" +
+	"\x10failing_since_ms\x18\a \x01(\x03R\x0efailingSinceMs\x12\x1b\n" +
+	"\tfailed_ms\x18\b \x01(\x03R\bfailedMs\x12\x1d\n" +
+	"\n" +
+	"reached_ms\x18\t \x01(\x03R\treachedMs\x12!\n" +
+	"\fconfirmed_ms\x18\n" +
+	" \x01(\x03R\vconfirmedMs\"I\n" +
 	"\fAddressOwner\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
@@ -4061,147 +4173,149 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 	return file_state_v1_service_proto_rawDescData
 }
 
-var file_state_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_state_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
 var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
 var file_state_v1_service_proto_goTypes = []any{
-	(TcpRule_Outside)(0),           // 0: state.v1.TcpRule.Outside
-	(VariantRecord_Stage)(0),       // 1: state.v1.VariantRecord.Stage
-	(*ServiceHead)(nil),            // 2: state.v1.ServiceHead
-	(*ServiceList)(nil),            // 3: state.v1.ServiceList
-	(*EndpointCalls)(nil),          // 4: state.v1.EndpointCalls
-	(*ExposureWindow)(nil),         // 5: state.v1.ExposureWindow
-	(*CallerUnits)(nil),            // 6: state.v1.CallerUnits
-	(*ExposureTally)(nil),          // 7: state.v1.ExposureTally
-	(*Cell)(nil),                   // 8: state.v1.Cell
-	(*EndpointState)(nil),          // 9: state.v1.EndpointState
-	(*Connections)(nil),            // 10: state.v1.Connections
-	(*Handover)(nil),               // 11: state.v1.Handover
-	(*FormerPrimary)(nil),          // 12: state.v1.FormerPrimary
-	(*PlaintextRule)(nil),          // 13: state.v1.PlaintextRule
-	(*TcpRule)(nil),                // 14: state.v1.TcpRule
-	(*PrimaryEndpoint)(nil),        // 15: state.v1.PrimaryEndpoint
-	(*PlaintextCallers)(nil),       // 16: state.v1.PlaintextCallers
-	(*LastResortState)(nil),        // 17: state.v1.LastResortState
-	(*EndpointCertificate)(nil),    // 18: state.v1.EndpointCertificate
-	(*SilentEndpoint)(nil),         // 19: state.v1.SilentEndpoint
-	(*AddressOwner)(nil),           // 20: state.v1.AddressOwner
-	(*SyncSource)(nil),             // 21: state.v1.SyncSource
-	(*Crashes)(nil),                // 22: state.v1.Crashes
-	(*Crash)(nil),                  // 23: state.v1.Crash
-	(*VariantHistory)(nil),         // 24: state.v1.VariantHistory
-	(*RecordedPromotion)(nil),      // 25: state.v1.RecordedPromotion
-	(*PromotionWatch)(nil),         // 26: state.v1.PromotionWatch
-	(*WatchedCheck)(nil),           // 27: state.v1.WatchedCheck
-	(*Bake)(nil),                   // 28: state.v1.Bake
-	(*VariantRecord)(nil),          // 29: state.v1.VariantRecord
-	(*FailureRates)(nil),           // 30: state.v1.FailureRates
-	(*FlagState)(nil),              // 31: state.v1.FlagState
-	(*FlagChangeRecord)(nil),       // 32: state.v1.FlagChangeRecord
-	(*FlagDefinition)(nil),         // 33: state.v1.FlagDefinition
-	(*Weights)(nil),                // 34: state.v1.Weights
-	(*Quarantine)(nil),             // 35: state.v1.Quarantine
-	(*QuarantinedVariant)(nil),     // 36: state.v1.QuarantinedVariant
-	(*Policy)(nil),                 // 37: state.v1.Policy
-	(*PlanState)(nil),              // 38: state.v1.PlanState
-	(*Planning)(nil),               // 39: state.v1.Planning
-	(*CallerLog)(nil),              // 40: state.v1.CallerLog
-	(*Watchers)(nil),               // 41: state.v1.Watchers
-	(*WatcherGroup)(nil),           // 42: state.v1.WatcherGroup
-	nil,                            // 43: state.v1.EndpointState.LabelsEntry
-	nil,                            // 44: state.v1.TcpRule.PrimariesEntry
-	nil,                            // 45: state.v1.PlaintextCallers.SeenMsEntry
-	nil,                            // 46: state.v1.LastResortState.ServedMsEntry
-	nil,                            // 47: state.v1.VariantHistory.SyncedEntry
-	nil,                            // 48: state.v1.VariantHistory.UpdatesEntry
-	nil,                            // 49: state.v1.CallerLog.UnroutableEntry
-	nil,                            // 50: state.v1.WatcherGroup.ListenersEntry
-	(v1.Reason)(0),                 // 51: dona.v1.Reason
-	(*v1.Endpoint)(nil),            // 52: dona.v1.Endpoint
-	(v1.CallerList_Plaintext)(0),   // 53: dona.v1.CallerList.Plaintext
-	(*Suspicions)(nil),             // 54: state.v1.Suspicions
-	(*BakeRollback)(nil),           // 55: state.v1.BakeRollback
-	(*v1.StartRolloutRequest)(nil), // 56: dona.v1.StartRolloutRequest
-	(*v1.AnalysisResult)(nil),      // 57: dona.v1.AnalysisResult
-	(*v1.BakeSettings)(nil),        // 58: dona.v1.BakeSettings
-	(v1.VariantStatus_Outcome)(0),  // 59: dona.v1.VariantStatus.Outcome
-	(*Leftovers)(nil),              // 60: state.v1.Leftovers
-	(*Histogram)(nil),              // 61: state.v1.Histogram
-	(v1.VariantStatus_Cause)(0),    // 62: dona.v1.VariantStatus.Cause
-	(*v1.FlagRule)(nil),            // 63: dona.v1.FlagRule
-	(*v1.FlagInfo)(nil),            // 64: dona.v1.FlagInfo
-	(*v1.VariantWeight)(nil),       // 65: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),       // 66: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),                // 67: dona.v1.Plan
-	(*v1.CallerStatus)(nil),        // 68: dona.v1.CallerStatus
-	(*v1.EndpointError)(nil),       // 69: dona.v1.EndpointError
-	(*v1.Outage)(nil),              // 70: dona.v1.Outage
-	(*v1.SyncVariantsRequest)(nil), // 71: dona.v1.SyncVariantsRequest
+	(PlaintextRule_Ports)(0),       // 0: state.v1.PlaintextRule.Ports
+	(TcpRule_Outside)(0),           // 1: state.v1.TcpRule.Outside
+	(VariantRecord_Stage)(0),       // 2: state.v1.VariantRecord.Stage
+	(*ServiceHead)(nil),            // 3: state.v1.ServiceHead
+	(*ServiceList)(nil),            // 4: state.v1.ServiceList
+	(*EndpointCalls)(nil),          // 5: state.v1.EndpointCalls
+	(*ExposureWindow)(nil),         // 6: state.v1.ExposureWindow
+	(*CallerUnits)(nil),            // 7: state.v1.CallerUnits
+	(*ExposureTally)(nil),          // 8: state.v1.ExposureTally
+	(*Cell)(nil),                   // 9: state.v1.Cell
+	(*EndpointState)(nil),          // 10: state.v1.EndpointState
+	(*Connections)(nil),            // 11: state.v1.Connections
+	(*Handover)(nil),               // 12: state.v1.Handover
+	(*FormerPrimary)(nil),          // 13: state.v1.FormerPrimary
+	(*PlaintextRule)(nil),          // 14: state.v1.PlaintextRule
+	(*TcpRule)(nil),                // 15: state.v1.TcpRule
+	(*PrimaryEndpoint)(nil),        // 16: state.v1.PrimaryEndpoint
+	(*PlaintextCallers)(nil),       // 17: state.v1.PlaintextCallers
+	(*LastResortState)(nil),        // 18: state.v1.LastResortState
+	(*EndpointCertificate)(nil),    // 19: state.v1.EndpointCertificate
+	(*SilentEndpoint)(nil),         // 20: state.v1.SilentEndpoint
+	(*AddressOwner)(nil),           // 21: state.v1.AddressOwner
+	(*SyncSource)(nil),             // 22: state.v1.SyncSource
+	(*Crashes)(nil),                // 23: state.v1.Crashes
+	(*Crash)(nil),                  // 24: state.v1.Crash
+	(*VariantHistory)(nil),         // 25: state.v1.VariantHistory
+	(*RecordedPromotion)(nil),      // 26: state.v1.RecordedPromotion
+	(*PromotionWatch)(nil),         // 27: state.v1.PromotionWatch
+	(*WatchedCheck)(nil),           // 28: state.v1.WatchedCheck
+	(*Bake)(nil),                   // 29: state.v1.Bake
+	(*VariantRecord)(nil),          // 30: state.v1.VariantRecord
+	(*FailureRates)(nil),           // 31: state.v1.FailureRates
+	(*FlagState)(nil),              // 32: state.v1.FlagState
+	(*FlagChangeRecord)(nil),       // 33: state.v1.FlagChangeRecord
+	(*FlagDefinition)(nil),         // 34: state.v1.FlagDefinition
+	(*Weights)(nil),                // 35: state.v1.Weights
+	(*Quarantine)(nil),             // 36: state.v1.Quarantine
+	(*QuarantinedVariant)(nil),     // 37: state.v1.QuarantinedVariant
+	(*Policy)(nil),                 // 38: state.v1.Policy
+	(*PlanState)(nil),              // 39: state.v1.PlanState
+	(*Planning)(nil),               // 40: state.v1.Planning
+	(*CallerLog)(nil),              // 41: state.v1.CallerLog
+	(*Watchers)(nil),               // 42: state.v1.Watchers
+	(*WatcherGroup)(nil),           // 43: state.v1.WatcherGroup
+	nil,                            // 44: state.v1.EndpointState.LabelsEntry
+	nil,                            // 45: state.v1.TcpRule.PrimariesEntry
+	nil,                            // 46: state.v1.PlaintextCallers.SeenMsEntry
+	nil,                            // 47: state.v1.LastResortState.ServedMsEntry
+	nil,                            // 48: state.v1.VariantHistory.SyncedEntry
+	nil,                            // 49: state.v1.VariantHistory.UpdatesEntry
+	nil,                            // 50: state.v1.CallerLog.UnroutableEntry
+	nil,                            // 51: state.v1.WatcherGroup.ListenersEntry
+	(v1.Reason)(0),                 // 52: dona.v1.Reason
+	(*v1.Endpoint)(nil),            // 53: dona.v1.Endpoint
+	(v1.CallerList_Plaintext)(0),   // 54: dona.v1.CallerList.Plaintext
+	(*Suspicions)(nil),             // 55: state.v1.Suspicions
+	(*BakeRollback)(nil),           // 56: state.v1.BakeRollback
+	(*v1.StartRolloutRequest)(nil), // 57: dona.v1.StartRolloutRequest
+	(*v1.AnalysisResult)(nil),      // 58: dona.v1.AnalysisResult
+	(*v1.BakeSettings)(nil),        // 59: dona.v1.BakeSettings
+	(v1.VariantStatus_Outcome)(0),  // 60: dona.v1.VariantStatus.Outcome
+	(*Leftovers)(nil),              // 61: state.v1.Leftovers
+	(*Histogram)(nil),              // 62: state.v1.Histogram
+	(v1.VariantStatus_Cause)(0),    // 63: dona.v1.VariantStatus.Cause
+	(*v1.FlagRule)(nil),            // 64: dona.v1.FlagRule
+	(*v1.FlagInfo)(nil),            // 65: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),       // 66: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),       // 67: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),                // 68: dona.v1.Plan
+	(*v1.CallerStatus)(nil),        // 69: dona.v1.CallerStatus
+	(*v1.EndpointError)(nil),       // 70: dona.v1.EndpointError
+	(*v1.Outage)(nil),              // 71: dona.v1.Outage
+	(*v1.SyncVariantsRequest)(nil), // 72: dona.v1.SyncVariantsRequest
 }
 var file_state_v1_service_proto_depIdxs = []int32{
-	8,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
-	7,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
-	6,  // 2: state.v1.ExposureWindow.units:type_name -> state.v1.CallerUnits
-	51, // 3: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	52, // 4: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
-	43, // 5: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
-	18, // 6: state.v1.EndpointState.certificate:type_name -> state.v1.EndpointCertificate
-	13, // 7: state.v1.Connections.plaintext:type_name -> state.v1.PlaintextRule
-	14, // 8: state.v1.Connections.tcp:type_name -> state.v1.TcpRule
-	11, // 9: state.v1.Connections.handover:type_name -> state.v1.Handover
-	12, // 10: state.v1.Handover.former:type_name -> state.v1.FormerPrimary
-	15, // 11: state.v1.FormerPrimary.endpoint:type_name -> state.v1.PrimaryEndpoint
-	53, // 12: state.v1.PlaintextRule.state:type_name -> dona.v1.CallerList.Plaintext
-	44, // 13: state.v1.TcpRule.primaries:type_name -> state.v1.TcpRule.PrimariesEntry
-	0,  // 14: state.v1.TcpRule.outside:type_name -> state.v1.TcpRule.Outside
-	45, // 15: state.v1.PlaintextCallers.seen_ms:type_name -> state.v1.PlaintextCallers.SeenMsEntry
-	19, // 16: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
-	46, // 17: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
-	18, // 18: state.v1.LastResortState.certificates:type_name -> state.v1.EndpointCertificate
-	52, // 19: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	23, // 20: state.v1.Crashes.crashes:type_name -> state.v1.Crash
-	23, // 21: state.v1.Crashes.starting:type_name -> state.v1.Crash
-	29, // 22: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
-	47, // 23: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
-	48, // 24: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
-	28, // 25: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
-	54, // 26: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
-	55, // 27: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
-	26, // 28: state.v1.VariantHistory.promotion_watch:type_name -> state.v1.PromotionWatch
-	25, // 29: state.v1.VariantHistory.recorded_promotion:type_name -> state.v1.RecordedPromotion
-	56, // 30: state.v1.PromotionWatch.spec:type_name -> dona.v1.StartRolloutRequest
-	27, // 31: state.v1.PromotionWatch.checks:type_name -> state.v1.WatchedCheck
-	57, // 32: state.v1.PromotionWatch.rejected:type_name -> dona.v1.AnalysisResult
-	57, // 33: state.v1.WatchedCheck.result:type_name -> dona.v1.AnalysisResult
-	58, // 34: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
-	1,  // 35: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
-	59, // 36: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	60, // 37: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
-	61, // 38: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
-	62, // 39: state.v1.VariantRecord.cause:type_name -> dona.v1.VariantStatus.Cause
-	30, // 40: state.v1.VariantRecord.rates:type_name -> state.v1.FailureRates
-	63, // 41: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	64, // 42: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
-	33, // 43: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
-	33, // 44: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
-	63, // 45: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
-	64, // 46: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
-	65, // 47: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	36, // 48: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	66, // 49: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	67, // 50: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	68, // 51: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
-	69, // 52: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
-	70, // 53: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
-	49, // 54: state.v1.CallerLog.unroutable:type_name -> state.v1.CallerLog.UnroutableEntry
-	42, // 55: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
-	50, // 56: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
-	15, // 57: state.v1.TcpRule.PrimariesEntry.value:type_name -> state.v1.PrimaryEndpoint
-	71, // 58: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
-	59, // [59:59] is the sub-list for method output_type
-	59, // [59:59] is the sub-list for method input_type
-	59, // [59:59] is the sub-list for extension type_name
-	59, // [59:59] is the sub-list for extension extendee
-	0,  // [0:59] is the sub-list for field type_name
+	9,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
+	8,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
+	7,  // 2: state.v1.ExposureWindow.units:type_name -> state.v1.CallerUnits
+	52, // 3: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	53, // 4: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	44, // 5: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
+	19, // 6: state.v1.EndpointState.certificate:type_name -> state.v1.EndpointCertificate
+	14, // 7: state.v1.Connections.plaintext:type_name -> state.v1.PlaintextRule
+	15, // 8: state.v1.Connections.tcp:type_name -> state.v1.TcpRule
+	12, // 9: state.v1.Connections.handover:type_name -> state.v1.Handover
+	13, // 10: state.v1.Handover.former:type_name -> state.v1.FormerPrimary
+	16, // 11: state.v1.FormerPrimary.endpoint:type_name -> state.v1.PrimaryEndpoint
+	54, // 12: state.v1.PlaintextRule.state:type_name -> dona.v1.CallerList.Plaintext
+	0,  // 13: state.v1.PlaintextRule.ports:type_name -> state.v1.PlaintextRule.Ports
+	45, // 14: state.v1.TcpRule.primaries:type_name -> state.v1.TcpRule.PrimariesEntry
+	1,  // 15: state.v1.TcpRule.outside:type_name -> state.v1.TcpRule.Outside
+	46, // 16: state.v1.PlaintextCallers.seen_ms:type_name -> state.v1.PlaintextCallers.SeenMsEntry
+	20, // 17: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
+	47, // 18: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
+	19, // 19: state.v1.LastResortState.certificates:type_name -> state.v1.EndpointCertificate
+	53, // 20: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	24, // 21: state.v1.Crashes.crashes:type_name -> state.v1.Crash
+	24, // 22: state.v1.Crashes.starting:type_name -> state.v1.Crash
+	30, // 23: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
+	48, // 24: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
+	49, // 25: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
+	29, // 26: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
+	55, // 27: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
+	56, // 28: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
+	27, // 29: state.v1.VariantHistory.promotion_watch:type_name -> state.v1.PromotionWatch
+	26, // 30: state.v1.VariantHistory.recorded_promotion:type_name -> state.v1.RecordedPromotion
+	57, // 31: state.v1.PromotionWatch.spec:type_name -> dona.v1.StartRolloutRequest
+	28, // 32: state.v1.PromotionWatch.checks:type_name -> state.v1.WatchedCheck
+	58, // 33: state.v1.PromotionWatch.rejected:type_name -> dona.v1.AnalysisResult
+	58, // 34: state.v1.WatchedCheck.result:type_name -> dona.v1.AnalysisResult
+	59, // 35: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
+	2,  // 36: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
+	60, // 37: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
+	61, // 38: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
+	62, // 39: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
+	63, // 40: state.v1.VariantRecord.cause:type_name -> dona.v1.VariantStatus.Cause
+	31, // 41: state.v1.VariantRecord.rates:type_name -> state.v1.FailureRates
+	64, // 42: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	65, // 43: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	34, // 44: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
+	34, // 45: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
+	64, // 46: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
+	65, // 47: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
+	66, // 48: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	37, // 49: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	67, // 50: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	68, // 51: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	69, // 52: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
+	70, // 53: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
+	71, // 54: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
+	50, // 55: state.v1.CallerLog.unroutable:type_name -> state.v1.CallerLog.UnroutableEntry
+	43, // 56: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
+	51, // 57: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
+	16, // 58: state.v1.TcpRule.PrimariesEntry.value:type_name -> state.v1.PrimaryEndpoint
+	72, // 59: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
+	60, // [60:60] is the sub-list for method output_type
+	60, // [60:60] is the sub-list for method input_type
+	60, // [60:60] is the sub-list for extension type_name
+	60, // [60:60] is the sub-list for extension extendee
+	0,  // [0:60] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -4219,7 +4333,7 @@ func file_state_v1_service_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
-			NumEnums:      2,
+			NumEnums:      3,
 			NumMessages:   49,
 			NumExtensions: 0,
 			NumServices:   0,
