@@ -4,6 +4,7 @@ import (
 	"context"
 	"log"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"strings"
@@ -45,7 +46,7 @@ func NewApplication(address string, dialer *appdial.Dialer, plaintext func(time.
 }
 
 // Forward sends a request to the application, and relays its response.
-func (a *Application) Forward(w http.ResponseWriter, r *http.Request, from mtls.Admission, result *Result) {
+func (a *Application) Forward(w http.ResponseWriter, r *http.Request, from mtls.Admission, isHealthCheck bool, result *Result) {
 	x := forwardings.Get().(*forwarding)
 	x.Context, x.result, x.transparent = r.Context(), result, true
 	x.hop.Inbound = w
@@ -55,6 +56,9 @@ func (a *Application) Forward(w http.ResponseWriter, r *http.Request, from mtls.
 	}
 	defer closeBody(x.borrowBody())
 	x.url.Host = a.address
+	if from.Caller == "" {
+		removeForwarding(x.header, isHealthCheck)
+	}
 	describeCaller(x.header, r.RemoteAddr, from)
 	omitDefaultAgent(x.header)
 	transport := a.http1
@@ -86,6 +90,16 @@ func (a *Application) failed(w http.ResponseWriter, x *forwarding, err error) {
 		}
 	}
 	x.abortHandler()
+}
+
+// removeForwarding removes what only a caller with an identity may claim, because the application
+// trusts the address from which this process connects. A health check keeps its scheme, without which
+// an application may redirect it to HTTPS.
+func removeForwarding(header http.Header, isHealthCheck bool) {
+	maps.DeleteFunc(header, func(name string, _ []string) bool {
+		kept := isHealthCheck && name == "X-Forwarded-Proto"
+		return !kept && forwardingField.MatchString(name)
+	})
 }
 
 // describeCaller replaces the headers that only this process may set. CGI and WSGI servers treat

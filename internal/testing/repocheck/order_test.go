@@ -33,6 +33,7 @@ var order = [][]string{
 		"cmd/dona/internal/ui",
 		"cmd/dona/internal/scaffold",
 		"cmd/dona/internal/testrun",
+		"cmd/dona/internal/localport",
 		"cmd/dona/internal/site/...",
 		"cmd/dona/internal/render",
 		"cmd/dona/internal/terminal",

@@ -93,7 +93,7 @@ func (in *inbound) Forward(w http.ResponseWriter, r *http.Request, result *ingre
 		w = &statusOnly{client: w, header: http.Header{}}
 	}
 	defer in.units.end(in.units.begin(r.Header, admission.Unit))
-	in.application.Forward(w, r, admission, result)
+	in.application.Forward(w, r, admission, isHealthCheck, result)
 }
 
 // healthCheck recognizes the requests that require no identity. The query must match too, because

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/dona/internal/localport"
 	"github.com/dodona-project/dodona/cmd/dona/internal/proxy"
 	"github.com/dodona-project/dodona/internal/client"
 	"github.com/dodona-project/dodona/internal/client/mtls"
@@ -27,6 +28,8 @@ const flushTimeout = 2 * time.Second
 type Config struct {
 	Client *dona.Client
 	Calls  []Call
+	// ForeignAddress is where the application listens, if its processes may not be children of this one.
+	ForeignAddress string
 
 	MTLS         bool
 	TCP          bool   // the application serves TCP
@@ -58,8 +61,9 @@ func Open(c Config) (*Sidecar, error) {
 	if c.MTLS && len(c.Calls) > 0 {
 		s.http.Units = new(proxy.Units)
 	}
+	users := localport.NewUsers(localAddress(c.ForeignAddress))
 	for _, call := range c.Calls {
-		if err := s.openCall(call); err != nil {
+		if err := s.openCall(call, users); err != nil {
 			s.Close()
 			return nil, fmt.Errorf("--call %s: %w", call.Service, err)
 		}
@@ -69,28 +73,45 @@ func Open(c Config) (*Sidecar, error) {
 
 func (s *Sidecar) client() *client.Client { return (*client.Client)(s.config.Client) }
 
-func (s *Sidecar) openCall(call Call) error {
-	var serve serveFunc
-	if call.TCP {
-		serve = tunnel.NewCaller(s.tcp, s.client().Service(call.Service)).Serve
-	} else {
-		server, err := proxy.NewCallPort(s.http, call.Service)
-		if err != nil {
-			return err
-		}
-		serve = s.serveHTTP(server)
-		if err := s.client().Go(func(ctx context.Context) { s.warnIfTCP(ctx, call.Service) }); err != nil {
-			return err
-		}
-	}
+func (s *Sidecar) openCall(call Call, users *localport.Users) error {
 	l, err := call.listen()
 	if err != nil {
 		return err
 	}
+	serve, err := s.callServer(call, l.Addr())
+	if err != nil {
+		_ = l.Close()
+		return err
+	}
 	s.config.Log.Info("listening for the application's calls", "service", call.Service, "address", l.Addr().String())
 	s.variables = append(s.variables, call.variables(l.Addr())...)
-	s.calls.start(l, serve)
+	const advice = "run the client as the user of dona, or give --call the path of a Unix socket that it may open"
+	s.calls.start(users.Guard(l, localport.Port{HTTP: !call.TCP, Advice: advice, Log: s.config.Log}), serve)
 	return nil
+}
+
+func (s *Sidecar) callServer(call Call, address net.Addr) (serveFunc, error) {
+	if call.TCP {
+		return tunnel.NewCaller(s.tcp, s.client().Service(call.Service)).Serve, nil
+	}
+	server, err := proxy.NewCallPort(s.http, call.Service)
+	if err != nil {
+		return nil, err
+	}
+	return s.serveHTTP(server), s.client().Go(func(ctx context.Context) { s.warnIfTCP(ctx, call.Service) })
+}
+
+// localAddress returns an invalid address unless HOST:PORT is known to be on this machine.
+func localAddress(address string) netip.AddrPort {
+	host, port, _ := net.SplitHostPort(address)
+	if !IsLocal(host) {
+		return netip.AddrPort{}
+	}
+	if host == "localhost" {
+		host = loopback
+	}
+	local, _ := netip.ParseAddrPort(net.JoinHostPort(host, port)) // the port has been validated
+	return local
 }
 
 // warnIfTCP names the fix for a missing tcp: prefix. A database driver sends no request that could fail.

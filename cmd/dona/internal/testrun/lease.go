@@ -122,7 +122,7 @@ func targetsOf(service string, task *donav1.TestTask) (before, after Target, err
 	}
 	target := func(t *donav1.TestTarget) Target {
 		origin := &url.URL{Scheme: "http", Host: t.GetAddress()}
-		return Target{Name: t.GetVariant(), Address: t.GetAddress(), Transport: fetch.NewTransport(dial), Site: site, Origin: origin}
+		return Target{Name: t.GetVariant(), Address: t.GetAddress(), Transport: fetch.NewTransport(dial), Site: site, Origin: origin, MTLS: t.GetMtls()}
 	}
 	return target(task.GetStable()), target(task.GetCanary()), nil
 }

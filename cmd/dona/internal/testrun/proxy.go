@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/http/httputil"
+	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
@@ -19,6 +20,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/builtin/analysis/rehearsal/fetch"
+	"github.com/dodona-project/dodona/cmd/dona/internal/localport"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 )
 
@@ -48,11 +50,24 @@ type traffic struct {
 	elsewhere   []string // the other sites that redirects led to
 }
 
-// startProxy serves until ctx ends or the proxy is closed.
-func startProxy(ctx context.Context, target, other Target, s *secrets) (*proxy, error) {
+// guard keeps other users from a proxy that lends out an identity. It returns nil if there is none, or
+// if the tests run in a container, whose user is not known.
+func (r *Runner) guard(target Target) func(net.Listener) net.Listener {
+	if !target.MTLS || r.Container != nil {
+		return nil
+	}
+	port := localport.Port{HTTP: true, Advice: "send the requests to {url} from the test command", Log: r.Log}
+	return func(l net.Listener) net.Listener { return localport.NewUsers(netip.AddrPort{}).Guard(l, port) }
+}
+
+// startProxy serves until ctx ends or the proxy is closed. guard is optional.
+func startProxy(ctx context.Context, target, other Target, s *secrets, guard func(net.Listener) net.Listener) (*proxy, error) {
 	listener, err := net.Listen("tcp", loopbackHost+":0")
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen for {url}: %w", err)
+	}
+	if guard != nil {
+		listener = guard(listener)
 	}
 	p := &proxy{url: &url.URL{Scheme: "http", Host: listener.Addr().String()}, target: target, secrets: s}
 	p.links = newLinks(p.url, target.Site, target.Origin, other.Site, other.Origin)

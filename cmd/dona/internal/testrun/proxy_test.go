@@ -38,7 +38,7 @@ func shop(w http.ResponseWriter, r *http.Request) {
 func startShop(t *testing.T, site *url.URL) *proxy {
 	target := serve(t, "v2", shop)
 	target.Site = site
-	p, err := startProxy(t.Context(), target, Target{Origin: &url.URL{Host: "other.test:81"}}, newSecrets(nil, "", nil))
+	p, err := startProxy(t.Context(), target, Target{Origin: &url.URL{Host: "other.test:81"}}, newSecrets(nil, "", nil), nil)
 	must(t, err)
 	t.Cleanup(p.stop)
 	return p
@@ -89,7 +89,7 @@ func TestProxyStopsRedirectsIfTheSiteIsUnknown(t *testing.T) {
 
 func TestWebSocketEndsWithItsRun(t *testing.T) {
 	echo := websocket.Handler(func(conn *websocket.Conn) { _, _ = io.Copy(conn, conn) })
-	p, err := startProxy(t.Context(), serve(t, "v2", echo.ServeHTTP), Target{}, newSecrets(nil, "", nil))
+	p, err := startProxy(t.Context(), serve(t, "v2", echo.ServeHTTP), Target{}, newSecrets(nil, "", nil), nil)
 	must(t, err)
 	defer p.stop()
 	conn, err := websocket.Dial("ws://"+p.url.Host, "", p.url.String())

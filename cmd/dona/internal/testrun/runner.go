@@ -50,6 +50,7 @@ type Target struct {
 	Transport http.RoundTripper // connects to nothing else
 	Site      *url.URL          // the scheme and host that the version expects; nil if unknown
 	Origin    *url.URL          // at which a client could reach the version without Transport
+	MTLS      bool              // Transport has an identity that the version admits
 }
 
 // An Outcome is the result of all runs.
@@ -108,7 +109,7 @@ func (c *comparison) attempt(ctx context.Context, version releasetests.Version) 
 		}
 	}()
 	// Each run has its own port, so a process that an earlier run has left cannot reach this version.
-	proxy, err := startProxy(ctx, target, c.targets[1-version], c.secrets)
+	proxy, err := startProxy(ctx, target, c.targets[1-version], c.secrets, c.guard(target))
 	if err != nil {
 		return releasetests.Run{}, err
 	}

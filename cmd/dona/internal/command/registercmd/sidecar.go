@@ -1,6 +1,7 @@
 package registercmd
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/url"
@@ -116,6 +117,9 @@ func (o *options) openSidecar(ctx context.Context, w *workload.Workload, c *regi
 	}
 	if health, err := url.Parse(o.Health.URL); err == nil && health.Host == o.AppAddress {
 		config.HealthTarget = health.RequestURI()
+	}
+	if o.OwnPort == 0 {
+		config.ForeignAddress = cmp.Or(o.AppAddress, o.Endpoint.Address)
 	}
 	ports, err := sidecar.Open(config)
 	if err != nil {

@@ -1,0 +1,131 @@
+// Package localport decides who may use a loopback port that lends out an identity: the processes of
+// the application, but no other user of the machine and no page in a browser. Packages sidecar and
+// testrun guard their listeners with it, and package proxy checks each request.
+package localport
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/dodona-project/dodona/internal/socket"
+)
+
+// replyTimeout limits how long a rejected HTTP client can keep its connection.
+const replyTimeout = time.Second
+
+// A Port describes a listener to [Users.Guard].
+type Port struct {
+	HTTP   bool   // a rejected client gets status 403 instead of a reset
+	Advice string // how another user can call
+	Log    *slog.Logger
+}
+
+// listener checks each connection before Accept returns it.
+type listener struct {
+	net.Listener
+	Port
+	users    *Users
+	warnings *rate.Limiter
+
+	accepted chan accepted
+	closed   chan struct{}
+	closing  sync.Once
+}
+
+type accepted struct {
+	conn net.Conn
+	err  error
+}
+
+// Guard returns a listener that accepts only the connections of these users. It returns a Unix
+// socket unchanged, because its file's permissions decide.
+func (u *Users) Guard(l net.Listener, port Port) net.Listener {
+	if _, isTCP := l.(*net.TCPListener); !isTCP || u.everyone {
+		return l
+	}
+	guarded := &listener{
+		Listener: l, Port: port, users: u, warnings: rate.NewLimiter(1, 10),
+		accepted: make(chan accepted), closed: make(chan struct{}),
+	}
+	go guarded.run()
+	return guarded
+}
+
+// run looks up the owner immediately, because the kernel forgets it soon after the client closes
+// its socket. Any search happens in the background, so that a stranger cannot delay the application.
+func (l *listener) run() {
+	for {
+		conn, err := l.Listener.Accept()
+		if errors.Is(err, net.ErrClosed) {
+			return
+		}
+		if err != nil {
+			l.deliver(accepted{err: err})
+			continue
+		}
+		owner, err := socket.PeerOwner(conn)
+		go l.decide(conn, owner, err)
+	}
+}
+
+func (l *listener) decide(conn net.Conn, owner socket.Owner, lookupErr error) {
+	switch {
+	case lookupErr != nil:
+		l.reject(conn, fmt.Sprintf("its user is unknown: %v", lookupErr))
+	case !l.users.admits(owner.UID):
+		l.reject(conn, fmt.Sprintf("user %d is not root, and runs neither dona nor the application", owner.UID))
+	default:
+		l.deliver(accepted{conn: conn})
+	}
+}
+
+func (l *listener) deliver(next accepted) {
+	select {
+	case l.accepted <- next:
+	case <-l.closed:
+		if next.conn != nil {
+			_ = next.conn.Close()
+		}
+	}
+}
+
+// reject ignores errors, because the client may have gone.
+func (l *listener) reject(conn net.Conn, cause string) {
+	defer func() { _ = conn.Close() }()
+	if l.warnings.Allow() {
+		l.Log.Warn("rejected a connection to a local port", "address", l.Addr().String(), "reason", cause, "advice", l.Advice)
+	}
+	tcp := conn.(*net.TCPConn)
+	if !l.HTTP {
+		_ = tcp.SetLinger(0)
+		return
+	}
+	const response = "HTTP/1.1 403 Forbidden\r\nConnection: close\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n\r\n%s"
+	body := fmt.Sprintf("dona has rejected this connection, because %s; %s\n", cause, l.Advice)
+	_ = conn.SetDeadline(time.Now().Add(replyTimeout))
+	_, _ = conn.Read(make([]byte, 1)) // a client discards a response that precedes its request
+	_, _ = fmt.Fprintf(conn, response, len(body), body)
+	_ = tcp.CloseWrite()
+	_, _ = io.Copy(io.Discard, conn) // closing with unread data would reset the connection
+}
+
+func (l *listener) Accept() (net.Conn, error) {
+	select {
+	case next := <-l.accepted:
+		return next.conn, next.err
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *listener) Close() error {
+	l.closing.Do(func() { close(l.closed) })
+	return l.Listener.Close()
+}
