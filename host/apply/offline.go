@@ -3,7 +3,9 @@ package apply
 import (
 	"maps"
 	"slices"
+	"time"
 
+	regiontable "github.com/dodona-project/dodona/host/residency/regions"
 	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -21,6 +23,7 @@ func Validate(req *donav1.ApplyRequest) (*donav1.ApplyReply, error) {
 	reply := &donav1.ApplyReply{}
 	if len(regionDocuments(docs)) > 0 {
 		reply.Regions = &donav1.ServiceChanges{}
+		rejectLookalikes(regionDocuments(docs))
 	}
 	for _, d := range docs {
 		if d.service == "" {
@@ -41,6 +44,21 @@ func Validate(req *donav1.ApplyRequest) (*donav1.ApplyReply, error) {
 		return &donav1.ApplyReply{Problems: problems}, nil
 	}
 	return reply, nil
+}
+
+// rejectLookalikes checks the names of regions and boundaries as a host without regions would.
+func rejectLookalikes(docs []*document) {
+	var table *regiontable.Table
+	for _, d := range docs {
+		for _, name := range slices.Sorted(maps.Keys(d.regions)) {
+			next, err := table.With(name, &donav1.Region{Name: name, Boundary: d.regions[name].boundary}, time.Now())
+			if err != nil {
+				return // a limit, which only a host can apply
+			}
+			_ = d.report(next.CheckNewNames(table), regionsKey, name) // returns only other errors
+			table = next
+		}
+	}
 }
 
 // assumeReferences adds a placeholder for each flag or segment that only the host can have.

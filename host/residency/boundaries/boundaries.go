@@ -165,6 +165,9 @@ func makePlan(tx store.ReadTx, o Options, edits []Edit) (p plan, err error) {
 			return p, err
 		}
 	}
+	if err := p.after.CheckNewNames(p.before); err != nil {
+		return p, err
+	}
 	opensAll := p.corrupt && len(p.after.Boundaries()) == 0
 	if opensAll && !o.ReleaseCallers {
 		return p, refusal.New(refusal.Precondition, "the stored regions are corrupt, and replacing them without a boundary would release every caller; set a region with --boundary first, or add --release-callers")
