@@ -95,6 +95,9 @@ func (n *Node) renewAlive(tx store.Tx) error {
 			return err
 		}
 	}
+	if err := n.recordEarlierRestore(tx, last.SeenMs); err != nil {
+		return err
+	}
 	next := &statev1.Alive{SeenMs: silence.ToMS, HasRegions: hasRegions, InterruptedMs: last.InterruptedMs}
 	if silent > 2*aliveInterval {
 		next.InterruptedMs = last.SeenMs
@@ -110,6 +113,22 @@ func (n *Node) recordEarlierRelease(tx store.Tx) error {
 		return err
 	}
 	return n.recordGap(tx, residency.EarlierRelease, residency.MayCross, residency.Span{FromMS: 1, ToMS: tx.Now().UnixMilli()})
+}
+
+// recordEarlierRestore covers a restore since seenMS. Only an earlier release leaves one there, because
+// recordLoss renews that time.
+func (n *Node) recordEarlierRestore(tx store.Tx, seenMS int64) error {
+	restored, _, err := LastLoss(tx)
+	isNew := restored.UnixMilli() > seenMS && !restored.After(tx.Now())
+	if err != nil || !isNew {
+		return err
+	}
+	// The restoring host may have written entries while it started, which are not from the backup.
+	survivedMS, err := n.o.Audit.LastWriteBefore(tx, audit.HostChain, restored.Add(-time.Minute).UnixMilli())
+	if corruption.Ignore(err) != nil {
+		return err
+	}
+	return n.recordGap(tx, residency.Restored, residency.MayCross, residency.Span{FromMS: max(survivedMS, seenMS, 1), ToMS: restored.UnixMilli()})
 }
 
 func (n *Node) recordGap(tx store.Tx, reason residency.Reason, risk residency.Risk, span residency.Span) error {

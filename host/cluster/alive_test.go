@@ -14,6 +14,7 @@ import (
 	"github.com/dodona-project/dodona/host/store/embedded"
 	"github.com/dodona-project/dodona/internal/protocol/residency"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // losses is a store with hosts, in virtual time. It can pretend to have been adopted.
@@ -171,5 +172,30 @@ func TestRestoreIsDatedAlthoughAnotherHostStartedFirst(t *testing.T) {
 		l.must(l.node("b").heartbeat(l.t.Context(), "", nil))
 		l.must(l.node("a").RecordRestore(l.t.Context()))
 		l.expect("store_adopted crossing from 1m0s to 2m0s")
+	})
+}
+
+func TestRestoreByAnEarlierReleaseIsAGap(t *testing.T) {
+	withLosses(t, func(l *losses) {
+		write := func(tx store.Tx) error {
+			return l.log.Append(tx, audit.HostChain, audit.Entry{Kind: "store.release", Actor: "admin"})
+		}
+		l.defineRegion()
+		l.must(l.Update(l.t.Context(), store.Hard, func(tx store.Tx) error { return tx.Delete(regions.HistoryKey) }))
+		for range 5 {
+			time.Sleep(time.Minute)
+			l.must(l.Update(l.t.Context(), store.Hard, write))
+		}
+		time.Sleep(55 * time.Minute)
+		l.must(l.Update(l.t.Context(), store.Hard, write)) // the restoring host starts
+		time.Sleep(time.Second)
+		l.must(l.Update(l.t.Context(), store.Hard, func(tx store.Tx) error {
+			return store.Save(tx, restoredKey, &statev1.Restored{SinceMs: tx.Now().UnixMilli()})
+		}))
+		time.Sleep(time.Hour)
+		l.must(l.Update(l.t.Context(), store.Hard, write))
+		l.runFor(time.Minute)
+		l.runFor(time.Minute)
+		l.expect("earlier_release crossing from the beginning to 2h0m1s", "store_adopted crossing from 5m0s to 1h0m1s")
 	})
 }
