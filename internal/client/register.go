@@ -421,9 +421,10 @@ func (r *Registration) beat(sequence *uint64) *donav1.EndpointHeartbeat {
 	*sequence++
 	e := &r.endpoint
 	var plaintextCallers []string
+	var denied map[string]uint32
 	var applied *donav1.PrimaryAssignment
 	if e.MTLS {
-		plaintextCallers = r.client.plaintextCallers()
+		plaintextCallers, denied = r.client.recentCallers()
 		applied = r.client.ownFence().Applied()
 	}
 	r.mu.Lock()
@@ -444,6 +445,7 @@ func (r *Registration) beat(sequence *uint64) *donav1.EndpointHeartbeat {
 		Explore: e.Explore, ExplorePages: e.ExplorePages, BakeSeconds: e.BakeSeconds, Inspect: e.Inspect, Errors: r.errorsToSend(*sequence),
 		Mtls: e.MTLS, Tcp: e.TCP, Replica: e.Replica, FormerId: e.FormerID, ExposedAddress: e.ExposedAddress, PlaintextCallers: plaintextCallers, HasTests: e.HasTests,
 		Certificate:      r.certificateToSend(*sequence),
+		DeniedCallers:    denied,
 		AppliedPrimaries: applied}
 }
 

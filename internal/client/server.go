@@ -57,15 +57,16 @@ func (c *Client) NewServer(config mtls.ServerConfig) (*mtls.Server, error) {
 	return &mtls.Server{ServerConfig: config, Gate: gate}, nil
 }
 
-// plaintextCallers returns those that the client's servers have recently admitted.
-func (c *Client) plaintextCallers() []string {
+// recentCallers returns those that the client's servers have admitted without mTLS, and those that
+// they have denied.
+func (c *Client) recentCallers() (plaintext []string, denied map[string]uint32) {
 	c.mu.Lock()
 	gate := c.gate
 	c.mu.Unlock()
 	if gate == nil {
-		return nil
+		return nil, nil
 	}
-	return gate.PlaintextCallers()
+	return gate.PlaintextCallers(), gate.DeniedCallers()
 }
 
 type originKey struct{}

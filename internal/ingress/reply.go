@@ -20,8 +20,8 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 )
 
-// ingressReply is an error response of the ingress itself. Its text is constant, so
-// that outside clients learn nothing about services, regions or endpoints.
+// ingressReply is an error response of the ingress itself. Its text is constant for a
+// visitor, so that outside clients learn nothing about services, regions or endpoints.
 type ingressReply struct {
 	status       int
 	code         codes.Code
@@ -84,6 +84,9 @@ func (x *forwarding) failed(w http.ResponseWriter, r *http.Request, err error) {
 	if x.hop.Purpose == purpose.Preview {
 		x.rejectPreview(w, r, reply)
 		return
+	}
+	if x.transparent && errors.As(err, new(*decide.DeniedError)) { // the client is the caller's own application
+		reply = &ingressReply{reply.status, reply.code, reply.reason, reply.text + ": " + err.Error()}
 	}
 	reply.write(w, r, x.result)
 }

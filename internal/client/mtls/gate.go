@@ -50,6 +50,7 @@ type Gate struct {
 	domain   spiffeid.TrustDomain
 	warnings warnings
 	silent   silentCallers
+	denied   deniedCallers
 
 	list    atomic.Pointer[callerList] // nil before the first
 	problem atomic.Pointer[error]      // why no host has provided one
@@ -228,7 +229,7 @@ func (g *Gate) authorize(peer *Peer) error {
 	case caller == RehearsalCaller, caller == probeCaller:
 		return nil
 	case !list.consumers[everyone] && !list.consumers[caller]:
-		return fmt.Errorf("%s is not shared with %s; an admin can grant access with dona share add %[1]s --consumer %[2]s", g.Service, peer.service)
+		return &notSharedError{g.Service, peer.service}
 	}
 	return nil
 }

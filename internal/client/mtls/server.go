@@ -79,6 +79,7 @@ func (s *Server) Admit(call Call) (Admission, error) {
 	if err == nil || call.IsHealthCheck {
 		return Admission{HealthOnly: err != nil}, nil
 	}
+	s.Gate.denied.note(err)
 	s.Gate.warnings.warn("rejected a call", "address", hostOf(call.Address), "reason", err.Error())
 	return Admission{}, err
 }
