@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -126,7 +127,7 @@ func (s *HostAdmin) CheckStore(ctx context.Context, _ *donav1.CheckStoreRequest)
 		}
 		r.Problems, reply.Warnings = append(r.Problems, f.Problems...), f.Warnings
 	}
-	reply.Warnings = append(reply.Warnings, s.Pins.MissingArtifacts(ctx)...)
+	reply.Warnings = slices.Concat(reply.Warnings, r.Warnings, s.Pins.MissingArtifacts(ctx))
 	for _, p := range r.Problems[:min(len(r.Problems), fsck.MaxProblems)] {
 		reply.Problems = append(reply.Problems, rpcstatus.Truncate(p))
 	}

@@ -29,6 +29,7 @@ type Report struct {
 	Records  int     // that were read and parse
 	Chains   []Chain // those that hold
 	Problems []string
+	Warnings []string
 }
 
 // A Chain is an audit chain that holds.
@@ -97,6 +98,10 @@ func Run(ctx context.Context, st store.Store, trustDomain string) (Report, error
 		if err := r.chain(ctx, st, log, chain); err != nil {
 			return r, fmt.Errorf("audit chain %s: %w", chain, err)
 		}
+	}
+	r.Warnings, err = unplacedWarnings(ctx, st, log, plane, services)
+	if err != nil {
+		return r, fmt.Errorf("read the recorded calls: %w", err)
 	}
 	return r, nil
 }

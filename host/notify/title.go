@@ -14,6 +14,7 @@ var alarmTitles = map[string]string{
 	"cluster-plugins": "a cluster plugin needs attention",
 	"controller":      "a controller needs attention",
 	"crossing":        "a call has crossed a boundary",
+	"denied_caller":   "a sharing rule denies a caller",
 	"environment":     "the pool serves several environments",
 	"failover":        "the probe selects no primary",
 	"gateway":         "a gateway has disappeared",

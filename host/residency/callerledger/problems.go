@@ -30,10 +30,15 @@ func (t *Tracker) Alarms() []string {
 func (t *Tracker) publishProblems(ctx context.Context, s survey) error {
 	problems, alarms := t.inspect(s.table)
 	t.alarms.Store(&alarms)
+	if denied := t.denied.Load(); denied != nil {
+		problems.Denied = *denied
+	}
 	if proto.Equal(problems, cmp.Or(t.problems, &statev1.PresenceProblems{})) {
 		return nil
 	}
-	err := t.update(ctx, func(w *writer) error { return store.Save(w.tx, hostPrefix+w.self, problems) })
+	err := t.update(ctx, func(w *writer) error { // a host that has denied all its callers is not listed yet
+		return cmp.Or(store.Save(w.tx, hostPrefix+w.self, problems), w.tx.IndexPut(hostsIndex, w.self, keepsLedger))
+	})
 	if err == nil {
 		t.problems = problems
 	}
@@ -49,10 +54,7 @@ func (t *Tracker) inspect(table *regions.Table) (problems *statev1.PresenceProbl
 		if !table.Defined() || c.Kind == Ingress {
 			continue
 		}
-		if c.placeVersion != table.Version() {
-			c.place, c.placeVersion = c.Place(table), table.Version()
-		}
-		text := describe(table, c.Client, c.place)
+		text := Describe(table, c.Client, c.placeIn(table))
 		if text == "" {
 			continue
 		}
@@ -72,9 +74,17 @@ func (t *Tracker) inspect(table *regions.Table) (problems *statev1.PresenceProbl
 	return problems, slices.Sorted(maps.Keys(conflicts))
 }
 
-// describe returns what is wrong with a caller's place, or "". Instances that have the same problem
+// placeIn caches the client's place. It requires the Tracker's lock.
+func (c *client) placeIn(table *regions.Table) regions.Place {
+	if c.placeVersion != table.Version() {
+		c.place, c.placeVersion = c.Place(table), table.Version()
+	}
+	return c.place
+}
+
+// Describe returns what is wrong with a caller's place, or "". Instances that have the same problem
 // get the same text.
-func describe(table *regions.Table, c Client, place regions.Place) string {
+func Describe(table *regions.Table, c Client, place regions.Place) string {
 	subject := "a caller"
 	if c.Service != "" {
 		subject = "caller " + c.Service
@@ -97,9 +107,9 @@ func describe(table *regions.Table, c Client, place regions.Place) string {
 	}
 	switch place.Source {
 	case residency.Unknown:
-		return fmt.Sprintf("%s %s, %s: set its region, or add its network to a region; see dona region set --help", subject, declares, result)
+		return fmt.Sprintf("%s %s, %s: set one with --region or dona.WithCaller, or add its network to a region; see dona region set --help", subject, declares, result)
 	case residency.Undefined:
-		return fmt.Sprintf("%s %s, %s: correct the name, or run dona region set %s", subject, declares, result, c.Region)
+		return fmt.Sprintf("%s %s, %s: %s", subject, declares, result, undefinedFix(table, c.Region))
 	case residency.Conflict:
 		return fmt.Sprintf("%s %s, but connects from the networks of %s, %s: correct its region, or remove a load balancer's address from those networks",
 			subject, declares, strings.Join(table.Containing(c.IP), " and "), result)
@@ -111,4 +121,20 @@ func describe(table *regions.Table, c Client, place regions.Place) string {
 		return fmt.Sprintf("%s %s; its address places it in %s", subject, declares, where)
 	}
 	return ""
+}
+
+// undefinedFix has only commands that the hosts accept while the caller is connected.
+func undefinedFix(table *regions.Table, region string) string {
+	if defined := table.Lookalike(region); defined != "" {
+		return "correct the name to " + defined
+	}
+	boundaries := table.Boundaries()
+	if len(boundaries) == 0 {
+		return "correct the name, or run dona region set " + region
+	}
+	boundary := "BOUNDARY"
+	if len(boundaries) == 1 {
+		boundary = boundaries[0]
+	}
+	return fmt.Sprintf("correct the name, or run dona region set %s --boundary %s; if it is outside every boundary, run dona region set %[1]s --release-callers", region, boundary)
 }

@@ -122,18 +122,8 @@ func Warnings(tx store.ReadTx, service string) (warnings []string, err error) {
 	if err != nil || !table.Defined() {
 		return nil, err
 	}
-	hosts, err := tx.Scan(hostsIndex, 0, store.MaxScore, 0)
-	if err != nil {
-		return nil, err
-	}
-	if err := store.Fetch(tx, hosts, func(member string) string { return hostPrefix + member }); err != nil {
-		return nil, err
-	}
-	for _, host := range hosts {
-		var record statev1.PresenceProblems
-		if err := corruption.LoadOrEmpty(tx, hostPrefix+host.Member, &record); err != nil {
-			return nil, err
-		}
+	byHost, err := loadProblems(tx)
+	for _, record := range byHost {
 		for _, problem := range record.Problems {
 			if problem.Service == service {
 				warnings = append(warnings, problem.Text)
@@ -141,5 +131,24 @@ func Warnings(tx store.ReadTx, service string) (warnings []string, err error) {
 		}
 	}
 	slices.Sort(warnings)
-	return slices.Compact(warnings), nil
+	return slices.Compact(warnings), err
+}
+
+// loadProblems returns the record of each member of hostsIndex.
+func loadProblems(tx store.ReadTx) (map[string]*statev1.PresenceProblems, error) {
+	hosts, err := tx.Scan(hostsIndex, 0, store.MaxScore, 0)
+	if err != nil {
+		return nil, err
+	}
+	if err := store.Fetch(tx, hosts, func(member string) string { return hostPrefix + member }); err != nil {
+		return nil, err
+	}
+	byHost := map[string]*statev1.PresenceProblems{}
+	for _, host := range hosts {
+		byHost[host.Member] = new(statev1.PresenceProblems)
+		if err := corruption.LoadOrEmpty(tx, hostPrefix+host.Member, byHost[host.Member]); err != nil {
+			return nil, err
+		}
+	}
+	return byHost, nil
 }

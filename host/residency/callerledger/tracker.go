@@ -117,6 +117,7 @@ type Tracker struct {
 
 	alarms atomic.Pointer[[]string]
 	looser atomic.Pointer[[]looserGroup]
+	denied atomic.Pointer[[]*statev1.DeniedCaller]
 
 	// Only Run uses these.
 	problems *statev1.PresenceProblems // as last written

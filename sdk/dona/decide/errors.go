@@ -39,7 +39,7 @@ func unplacedError(s *donav1.ConfigSnapshot, region string) *DeniedError {
 	case defined:
 		e.doubt = fmt.Sprintf("declares region %s, but connects from the network of another boundary: correct the region %s, or the networks with dona region set", region, declare)
 	default:
-		e.doubt = fmt.Sprintf("declares region %s, which is not defined: correct the name %s, or run dona region set %[1]s", region, declare)
+		e.doubt = fmt.Sprintf("declares region %s, which is not defined: correct the name %s, or run dona region set %[1]s with --boundary or --release-callers", region, declare)
 	}
 	return e
 }

@@ -52,7 +52,7 @@ func checkOffline(ctx context.Context, dir, file, trustDomain string) (*donav1.C
 	if err != nil {
 		return nil, storeError("check", err)
 	}
-	reply := &donav1.CheckStoreReply{Services: uint32(r.Services), Records: uint64(r.Records), Problems: append(r.Problems, found.Problems...), Warnings: found.Warnings}
+	reply := &donav1.CheckStoreReply{Services: uint32(r.Services), Records: uint64(r.Records), Problems: append(r.Problems, found.Problems...), Warnings: append(r.Warnings, found.Warnings...)}
 	for _, c := range r.Chains {
 		reply.Chains = append(reply.Chains, &donav1.CheckedChain{Chain: c.Name, Entries: c.Entries, Head: c.Head})
 	}
