@@ -92,7 +92,7 @@ func TestAdoptedStoreIsWithheldUntilReleased(t *testing.T) {
 	edge, err := client.Ingress(dona.IngressConfig{})
 	check(t, err)
 	prefixes := func() (all string) {
-		for _, rule := range (*ingress.Ingress)(edge).Table().Rules() {
+		for _, rule := range (*ingress.Ingress)(edge).Rules() {
 			all += rule.PathPrefix
 		}
 		return all

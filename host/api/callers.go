@@ -101,5 +101,6 @@ func (s *sharingServer) WatchCallers(req *donav1.WatchCallersRequest, stream don
 
 // ChangeConsumers adds consumers to a sharing rule, and removes others.
 func (s *sharingServer) ChangeConsumers(ctx context.Context, req *donav1.ChangeConsumersRequest) (*donav1.ChangeConsumersReply, error) {
-	return &donav1.ChangeConsumersReply{}, service.NewSharer(s.c.Plane).ChangeConsumers(ctx, actor(ctx), req)
+	change := func(p *service.Plane) error { return service.NewSharer(p).ChangeConsumers(ctx, actor(ctx), req) }
+	return &donav1.ChangeConsumersReply{}, s.c.changeGuarded(ctx, req, change)
 }

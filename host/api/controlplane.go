@@ -15,6 +15,7 @@ import (
 	"github.com/dodona-project/dodona/host/api/authz"
 	"github.com/dodona-project/dodona/host/api/xds"
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/cluster/rules"
 	"github.com/dodona-project/dodona/host/delivery"
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/refusal"
@@ -51,6 +52,8 @@ type ControlPlane struct {
 	Watchers *watchers.Roster
 	// Presence records where the callers are. Optional.
 	Presence *callerledger.Tracker
+	// KeptRules returns this host's copy of a record with rules. Optional.
+	KeptRules func(key string) []*rules.Rule
 	// TempDir has the files of reports while they are downloaded. Empty = the system's directory.
 	TempDir string
 	// RecordLosses audits what the store has lost, if that is not done yet. Optional.
@@ -246,6 +249,12 @@ func (s *ControlPlane) SetServicePolicy(ctx context.Context, req *donav1.SetServ
 		return nil, err
 	}
 	ctx = service.WithAdmin(ctx, authz.FromContext(ctx).HasRole(authz.Admin))
+	checkedLater := func(context.Context, string, *structpb.Struct) error { return nil } // no transaction waits for a plugin
+	try := func(p *service.Plane) error { return p.SetPolicy(ctx, actor(ctx), req, checkedLater, checkedLater) }
+	if err := s.checkCutOff(ctx, req, try); err != nil {
+		return nil, err
+	}
+	req.Force = false // it is no setting
 	return &donav1.Empty{}, s.Plane.SetPolicy(ctx, actor(ctx), req, s.Strategy, s.Probe)
 }
 

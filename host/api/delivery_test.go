@@ -285,12 +285,12 @@ func TestSharing(t *testing.T) {
 	out("the right caller in no region", as("shop", ""))
 	in(as("shop", "eu"))
 
-	set(func(r *donav1.SetSharedServiceRequest) { r.Consumers = []string{"*"} })
+	set(func(r *donav1.SetSharedServiceRequest) { r.Consumers, r.ClearRegions = []string{"*"}, true })
 	anyone := as("", "")
 	in(anyone)
 	in(as("pay", "us"))
 	revision := e.written()
-	set(func(r *donav1.SetSharedServiceRequest) { r.Consumers = []string{"*"} })
+	set(func(r *donav1.SetSharedServiceRequest) { r.Consumers, r.ClearRegions = []string{"*"}, true })
 	if e.written() != revision {
 		t.Error("the same sharing again stored something")
 	}

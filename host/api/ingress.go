@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/api/admission"
@@ -19,6 +21,7 @@ import (
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/service/sharing"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/routing/ingressrule"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 )
 
@@ -30,10 +33,10 @@ const (
 
 // SetIngress sets or deletes the rule of a host and path prefix.
 func (s *ControlPlane) SetIngress(ctx context.Context, req *donav1.SetIngressRequest) (*donav1.Empty, error) {
-	return &donav1.Empty{}, s.Plane.SetIngress(ctx, actor(ctx), req)
+	return &donav1.Empty{}, s.changeGuarded(ctx, req, func(p *service.Plane) error { return p.SetIngress(ctx, actor(ctx), req) })
 }
 
-// WatchIngress streams the rules of the services that the caller may watch.
+// WatchIngress streams the rules. It hides those of the services that the caller may not watch.
 func (s *ControlPlane) WatchIngress(req *donav1.WatchIngressRequest, stream donav1.ControlPlane_WatchIngressServer) error {
 	ctx := stream.Context()
 	caller := cmp.Or(req.CallerService, authz.FromContext(ctx).Service())
@@ -64,12 +67,7 @@ func (s *ControlPlane) WatchIngress(req *donav1.WatchIngressRequest, stream dona
 		if state.err != nil {
 			return state.err
 		}
-		visible := &donav1.IngressRules{}
-		for _, group := range state.groups {
-			if group.Access.MayWatch(caller, req.CallerRegion) {
-				visible.Rules = append(visible.Rules, group.Rules...)
-			}
-		}
+		visible := s.ingressRulesFor(state.groups, caller, req.CallerRegion)
 		if state.loaded && (sent == nil || !proto.Equal(sent, visible)) {
 			if err := stream.Send(visible); err != nil {
 				return err
@@ -84,6 +82,46 @@ func (s *ControlPlane) WatchIngress(req *donav1.WatchIngressRequest, stream dona
 		case <-state.replaced:
 		}
 	}
+}
+
+// ingressRulesFor hides the rules that a proxy may not use. Without them, it would send their
+// requests to the service of a broader rule.
+func (s *ControlPlane) ingressRulesFor(groups []service.IngressGroup, caller, region string) *donav1.IngressRules {
+	var usable, hidden []*donav1.Ingress
+	hide := func(rule *donav1.Ingress) {
+		hidden = append(hidden, &donav1.Ingress{Service: ingressrule.Hidden, Host: rule.Host, PathPrefix: rule.PathPrefix})
+	}
+	for _, group := range groups {
+		if group.Access.MayWatch(caller, region) {
+			usable = append(usable, group.Rules...)
+		} else {
+			for _, rule := range group.Rules {
+				hide(rule)
+			}
+		}
+		for _, key := range group.Corrupt {
+			if rule := s.keptIngress(key); rule != nil {
+				hide(rule)
+			}
+		}
+	}
+	// The order by service would show which of them belong together.
+	slices.SortFunc(hidden, func(a, b *donav1.Ingress) int {
+		return cmp.Or(cmp.Compare(a.Host, b.Host), cmp.Compare(a.PathPrefix, b.PathPrefix))
+	})
+	return &donav1.IngressRules{Rules: append(usable, hidden...)}
+}
+
+// keptIngress returns this host's copy of a rule, or nil.
+func (s *ControlPlane) keptIngress(key string) *donav1.Ingress {
+	if s.KeptRules == nil {
+		return nil
+	}
+	var record statev1.IngressState
+	if kept := s.KeptRules(key); len(kept) == 0 || proto.Unmarshal(kept[0].Value, &record) != nil {
+		return nil
+	}
+	return record.Ingress
 }
 
 // ingressState is one immutable result of reading the rules.

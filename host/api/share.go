@@ -22,7 +22,7 @@ import (
 
 // SetSharedService replaces or deletes a service's sharing rule.
 func (s *ControlPlane) SetSharedService(ctx context.Context, req *donav1.SetSharedServiceRequest) (*donav1.Empty, error) {
-	return &donav1.Empty{}, s.Plane.SetShared(ctx, actor(ctx), req)
+	return &donav1.Empty{}, s.changeGuarded(ctx, req, func(p *service.Plane) error { return p.SetShared(ctx, actor(ctx), req) })
 }
 
 const sharingRetry = time.Second

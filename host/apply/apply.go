@@ -20,6 +20,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/fanout"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/release/rollout"
+	"github.com/dodona-project/dodona/host/residency/boundaries"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/limits"
@@ -68,6 +69,10 @@ type run struct {
 	dryRun  bool
 
 	pluginCalls sync.Mutex // one request must not use up a plugin's concurrent calls
+
+	readGuard sync.Once
+	guard     boundaries.Guard
+	guardErr  error
 }
 
 // Export returns a service's configuration. Only an admin can include its literal secrets.
@@ -108,6 +113,9 @@ func (a *Applier) Diff(ctx context.Context, caller Caller, req *donav1.ApplyRequ
 		return reply, err
 	}
 	for _, p := range plans {
+		if len(p.lost.Callers) > 0 {
+			p.warn("the change requires --force, because it would cut off these %s", p.lost)
+		}
 		reply.Services = append(reply.Services, p.result)
 	}
 	return reply, nil
@@ -122,6 +130,9 @@ func (a *Applier) Apply(ctx context.Context, caller Caller, req *donav1.ApplyReq
 	r := &run{Applier: a, caller: caller, request: req}
 	plans, regions, problems, err := r.validate(ctx)
 	if err != nil {
+		return nil, err
+	}
+	if err := refuseCutOff(plans...); err != nil {
 		return nil, err
 	}
 	reply := &donav1.ApplyReply{Problems: problems}
@@ -199,12 +210,18 @@ func checkRequest(req *donav1.ApplyRequest) error {
 	return err
 }
 
-// attempt plans and executes a document, and starts over if the service changes in between.
+// attempt plans, tries and perhaps commits a document, and starts over if the service changes in between.
 func (r *run) attempt(ctx context.Context, d *document, commit bool) (*plan, error) {
 	for range maxAttempts {
 		p, err := r.plan(ctx, d)
 		if err == nil {
-			err = p.execute(ctx, commit)
+			err = p.execute(ctx, false)
+		}
+		if err == nil && commit {
+			err = refuseCutOff(p)
+		}
+		if err == nil && commit {
+			err = p.execute(ctx, true)
 		}
 		if !errors.Is(err, errStale) {
 			return p, err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/residency/boundaries"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/store"
@@ -37,8 +38,12 @@ func (p *plan) execute(ctx context.Context, commit bool) error {
 		return nil
 	}
 	durability := store.Soft
+	var guard *boundaries.Guard
+	var err error
 	if commit {
 		durability = store.Hard
+	} else if guard, err = p.guardFor(ctx); err != nil {
+		return err
 	}
 	if commit && p.isKillSwitch() {
 		ctx = replication.Urgent(ctx)
@@ -46,9 +51,9 @@ func (p *plan) execute(ctx context.Context, commit bool) error {
 		ctx = store.WithPriority(ctx, store.Critical)
 	}
 	var t transaction
-	err := p.Plane.Flags.Transact(ctx, durability, func(tx store.Tx, w *flags.Writer) error {
+	err = p.Plane.Flags.Transact(ctx, durability, func(tx store.Tx, w *flags.Writer) error {
 		t = transaction{plan: p, tx: tx, plane: p.Plane.Within(tx), flagWriter: w}
-		if err := t.write(ctx); err != nil || commit && len(t.rejected) == 0 {
+		if err := t.writeGuarded(ctx, guard); err != nil || commit && len(t.rejected) == 0 {
 			return err
 		}
 		return errDiscard

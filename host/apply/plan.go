@@ -13,6 +13,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/planner"
 	"github.com/dodona-project/dodona/host/release/rollout"
+	"github.com/dodona-project/dodona/host/residency/boundaries"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -32,6 +33,7 @@ type plan struct {
 	revert *donav1.StartRolloutRequest // to a standby variant
 	abort  bool                        // the active rollout
 	result *donav1.ServiceChanges
+	lost   boundaries.Loss // known once the plan has been tried, unless it is forced
 
 	rollout     *donav1.StartRolloutRequest // the template after the document; nil without a rollout section
 	keepsChecks bool                        // its checks are the stored ones
@@ -71,6 +73,9 @@ func (r *run) plan(ctx context.Context, d *document) (*plan, error) {
 	desired.plaintext = cmp.Or(desired.plaintext, stored.plaintext)
 	p.keepRules(stored, &desired)
 	p.compare(stored, &desired)
+	if p.change("rollout") != nil {
+		p.warnAboutRemovals(stored.rollout, desired.rollout)
+	}
 	p.planKillSwitches(&desired)
 	if err := p.checkSteps(ctx); err != nil {
 		return nil, err

@@ -93,12 +93,15 @@ func (s *spec) settings() settings {
 		}
 		path := "ingress." + r.Host + r.PathPrefix
 		all[path] = &setting{path: path, keys: []string{"ingress", strconv.Itoa(i)}, form: ingressCodec(r),
-			set:   &donav1.SetIngressRequest{Service: s.service, Host: r.Host, PathPrefix: r.PathPrefix, AllowedRegions: r.AllowedRegions},
+			set:   &donav1.SetIngressRequest{Service: s.service, Host: r.Host, PathPrefix: r.PathPrefix, AllowedRegions: r.AllowedRegions, ClearRegions: len(r.AllowedRegions) == 0},
 			unset: &donav1.SetIngressRequest{Service: s.service, Host: r.Host, PathPrefix: r.PathPrefix, Delete: true}}
 	}
 	if r := s.sharing; r != nil {
-		all.add(sharingCodec(r), &donav1.SetSharedServiceRequest{Service: s.service, Consumers: r.Consumers, Nobody: len(r.Consumers) == 0, AllowedRegions: r.AllowedRegions},
-			&donav1.SetSharedServiceRequest{Service: s.service, Delete: true}, "sharing")
+		set := &donav1.SetSharedServiceRequest{
+			Service: s.service, Consumers: r.Consumers, Nobody: len(r.Consumers) == 0,
+			AllowedRegions: r.AllowedRegions, ClearRegions: len(r.AllowedRegions) == 0,
+		}
+		all.add(sharingCodec(r), set, &donav1.SetSharedServiceRequest{Service: s.service, Delete: true}, "sharing")
 	}
 	if s.rollout != nil {
 		template := proto.CloneOf(s.rollout)

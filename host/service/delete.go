@@ -31,9 +31,9 @@ func tombstone(head *statev1.ServiceHead) bool {
 	return head.DeletedMs != 0 && !head.Configured && head.LastEndpointMs == 0
 }
 
-// CheckDelete returns NotFound, or Precondition if the service has endpoints, or a residency,
-// sharing or plaintext rule. Unless admin is set, it returns Denied for a service with settings that only
-// admins may change.
+// CheckDelete returns NotFound, or Precondition if the service has endpoints, a residency, sharing or
+// plaintext rule, or an ingress rule whose requests would go to another service. Unless admin is set,
+// it returns Denied for a service with settings that only admins may change.
 func (p *Plane) CheckDelete(tx store.ReadTx, service string, admin bool) error {
 	var head statev1.ServiceHead
 	switch version, err := stored.Load(tx, headKey(service), &head); {
@@ -80,8 +80,14 @@ func (p *Plane) CheckDelete(tx store.ReadTx, service string, admin bool) error {
 		return refusal.New(refusal.Precondition, "service %s has a sharing rule; remove it first with dona share clear %[1]s", service)
 	case forbidden:
 		return refusal.New(refusal.Precondition, "an admin has forbidden plaintext for service %s; undo that first with dona policy set %[1]s --plaintext=true", service)
+	case len(ingress) == 0:
+		return nil
 	}
-	return nil
+	groups, err := p.AllIngresses(tx)
+	if err != nil {
+		return err
+	}
+	return checkNoBroaderRule(groups, service)
 }
 
 // checkSilentUnused counts a silent endpoint as running if it has served a request lately, because

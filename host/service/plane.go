@@ -31,6 +31,7 @@ import (
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/routing/ingressrule"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	"github.com/dodona-project/dodona/sdk/dona/digest"
 )
@@ -183,6 +184,9 @@ func (p *Plane) touch(tx store.Tx, service string, c change) error {
 }
 
 func (p *Plane) create(tx store.Tx, service string, head *statev1.ServiceHead) error {
+	if service == ingressrule.Hidden {
+		return refusal.Field("service", "%s is a reserved name", service)
+	}
 	var list statev1.ServiceList
 	if _, err := store.Load(tx, servicesKey, &list); err != nil {
 		return err

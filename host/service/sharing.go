@@ -27,7 +27,7 @@ func checkShared(req *donav1.SetSharedServiceRequest) error {
 	case !empty && req.Nobody:
 		return refusal.Field("nobody", "cannot be combined with consumers")
 	}
-	return cmp.Or(sharing.CheckConsumers("consumers", req.Consumers), CheckRegions("allowed_regions", req.AllowedRegions))
+	return cmp.Or(sharing.CheckConsumers("consumers", req.Consumers), checkRuleRegions(req))
 }
 
 // SetShared replaces or deletes a service's sharing rule, and creates the service if necessary. The
@@ -37,10 +37,13 @@ func (p *Plane) SetShared(ctx context.Context, actor string, req *donav1.SetShar
 	if err := checkShared(req); err != nil {
 		return err
 	}
-	rule := &donav1.SharedService{Service: req.Service, Consumers: req.Consumers, AllowedRegions: req.AllowedRegions}
 	return Sharer{p}.update(ctx, req.Service, func(e sharingEdit) error {
 		if req.Delete {
 			return e.clear(actor)
+		}
+		rule := &donav1.SharedService{Service: req.Service, Consumers: req.Consumers, AllowedRegions: req.AllowedRegions}
+		if keepsRegions(req) {
+			rule.AllowedRegions = e.old.Rule.GetAllowedRegions()
 		}
 		return e.put(actor, &statev1.SharedState{Shared: rule})
 	})

@@ -15,7 +15,7 @@ const maxProblemBytes = 1 << 10
 // ReportCertificate implements dona.Ingress.ReportCertificate, which documents it.
 func (i *Ingress) ReportCertificate(domain string, expires time.Time, problem error) {
 	service := i.config.Service
-	if rules := i.Table().Rules(); len(rules) > 0 {
+	if rules := i.Rules(); len(rules) > 0 {
 		// Without a rule for exactly this name, any service of the ingress is better than none.
 		at := slices.IndexFunc(rules, func(r ingressrule.Rule) bool { return r.Host == domain })
 		service = rules[max(at, 0)].Service

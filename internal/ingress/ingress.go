@@ -20,6 +20,7 @@ import (
 	"github.com/dodona-project/dodona/internal/client"
 	"github.com/dodona-project/dodona/internal/client/hop"
 	"github.com/dodona-project/dodona/internal/client/hop/purpose"
+	"github.com/dodona-project/dodona/internal/routing/ingressrule"
 	"github.com/dodona-project/dodona/internal/spec/name"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 )
@@ -120,6 +121,9 @@ func (i *Ingress) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (i *Ingress) Forward(w http.ResponseWriter, r *http.Request, result *Result) {
 	upstream, regions, rejected := i.route(r)
 	if rejected != nil {
+		if rejected == replyHidden {
+			result.Err = errHidden
+		}
 		rejected.write(w, r, result)
 		return
 	}
@@ -176,6 +180,9 @@ func (i *Ingress) route(r *http.Request) (_ *ingressUpstream, regions []string, 
 	rule, found := routes.table.Resolve(r.Host, r.URL.Path)
 	if !found {
 		return nil, nil, replyNoRoute
+	}
+	if rule.Service == ingressrule.Hidden {
+		return nil, nil, replyHidden
 	}
 	return routes.upstreams[rule.Service], rule.AllowedRegions, nil
 }

@@ -3,6 +3,7 @@ package ingress
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -15,18 +16,29 @@ const (
 	minRefresh     = 100 * time.Millisecond
 )
 
+var (
+	// replyHidden does not show a visitor that the route differs from one without endpoints.
+	replyHidden = new(*replyNoEndpoint)
+	errHidden   = errors.New("this proxy may not use the request's ingress rule; find its service with dona ingress list, and see dona share show")
+)
+
 // ingressRoutes is an immutable rule table with the upstream of each of its services.
 type ingressRoutes struct {
 	table     *ingressrule.Table
 	upstreams map[string]*ingressUpstream
 }
 
-// Table returns the rules in use. It is empty before Ready, and with Config.Service.
-func (i *Ingress) Table() *ingressrule.Table {
+// usable returns the rules that are not hidden.
+func (r *ingressRoutes) usable() []ingressrule.Rule {
+	return slices.DeleteFunc(r.table.Rules(), func(rule ingressrule.Rule) bool { return rule.Service == ingressrule.Hidden })
+}
+
+// Rules returns the rules that lead to a service. There are none before Ready, and with Config.Service.
+func (i *Ingress) Rules() []ingressrule.Rule {
 	if r := i.routes.Load(); r != nil {
-		return r.table
+		return r.usable()
 	}
-	return &ingressrule.Table{}
+	return nil
 }
 
 // Ready implements dona.Ingress.Ready, which documents it.
@@ -50,14 +62,16 @@ func (i *Ingress) Problem() error {
 func (i *Ingress) use(list []*donav1.Ingress) error {
 	var rules []ingressrule.Rule
 	for _, r := range list {
-		if len(i.config.Services) == 0 || slices.Contains(i.config.Services, r.GetService()) {
-			rules = append(rules, ingressrule.Rule{Service: r.GetService(), Host: r.GetHost(), PathPrefix: r.GetPathPrefix(), AllowedRegions: r.GetAllowedRegions()})
+		rule := ingressrule.Rule{Service: r.GetService(), Host: r.GetHost(), PathPrefix: r.GetPathPrefix(), AllowedRegions: r.GetAllowedRegions()}
+		if len(i.config.Services) > 0 && !slices.Contains(i.config.Services, rule.Service) {
+			rule.Service = ingressrule.Hidden
 		}
+		rules = append(rules, rule)
 	}
 	table, err := ingressrule.New(rules)
 	previous := cmp.Or(i.routes.Load(), &ingressRoutes{})
 	next := &ingressRoutes{table: table, upstreams: map[string]*ingressUpstream{}}
-	for _, r := range table.Rules() {
+	for _, r := range next.usable() {
 		u := cmp.Or(next.upstreams[r.Service], previous.upstreams[r.Service])
 		if u == nil {
 			u = i.newUpstream(r.Service)

@@ -29,6 +29,7 @@ const (
 	NothingToCheck   Reason = "nothing_to_check" // the checker is registered, but no probe is configured
 
 	UnsupportedVersion Reason = "unsupported_version" // the call had no effect
+	CutsOffCallers     Reason = "cuts_off_callers"    // likewise; it succeeds with force
 
 	// A client drops a service's routes for these two, and for no other error.
 	NotShared Reason = "not_shared" // the service's sharing rule excludes the caller

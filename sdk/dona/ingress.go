@@ -13,7 +13,8 @@ import (
 // IngressConfig configures an Ingress. The zero value routes by the rules of all
 // services that the caller may watch.
 type IngressConfig struct {
-	// Services limits routing to the rules of these services; empty = all.
+	// Services limits routing to the rules of these services; empty = all. A request for
+	// the rule of another service gets 503.
 	Services []string
 	// Refresh is the longest wait before reconnecting to a host; 5 s when 0, at least 100 ms.
 	Refresh time.Duration
@@ -93,8 +94,9 @@ func (c *Client) Ingress(config IngressConfig) (*Ingress, error) {
 }
 
 // ServeHTTP forwards a request. It responds 404 if no rule matches, 400, 408 or 413
-// to an invalid request, 503 if no endpoint is eligible, 502 if the endpoint fails
-// and 504 if it times out. A gRPC client gets the corresponding gRPC status.
+// to an invalid request, 503 if no endpoint is eligible or the ingress may not use the rule,
+// 502 if the endpoint fails and 504 if it times out. A gRPC client gets the corresponding
+// gRPC status.
 func (i *Ingress) ServeHTTP(w http.ResponseWriter, r *http.Request) { i.impl().ServeHTTP(w, r) }
 
 // Forward is ServeHTTP that also fills in result. Like httputil.ReverseProxy, it

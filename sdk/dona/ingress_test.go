@@ -318,8 +318,23 @@ func TestIngressRulesChange(t *testing.T) {
 	h.failIngress(nil)
 	h.route(&donav1.Ingress{Service: "checkout", Host: "a", PathPrefix: "/"})
 	donatest.Until(t, "all is well", func() bool { return serves("a") && i.Problem() == nil })
-	if rules := (*ingress.Ingress)(i).Table().Rules(); len(rules) != 1 || rules[0].Host != "a" {
+	if rules := (*ingress.Ingress)(i).Rules(); len(rules) != 1 || rules[0].Host != "a" {
 		t.Errorf("the rules are %v", rules)
+	}
+}
+
+func TestIngressKeepsAnotherServicesRouteFromItsOwn(t *testing.T) {
+	h := startHost(t)
+	var requests atomic.Int32
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests.Add(1) }))
+	defer server.Close()
+	h.publish(snapshotOf(1, instance("a", server.Listener.Addr().String(), "eu")))
+	h.route(&donav1.Ingress{Service: "checkout", Host: "a", PathPrefix: "/"}, &donav1.Ingress{Service: "pay", Host: "a", PathPrefix: "/pay"})
+	i, _ := newIngress(t, h, dona.IngressConfig{Services: []string{"checkout"}})
+	own, _ := get(i, http.MethodGet, "http://a/", "")
+	other, _ := get(i, http.MethodGet, "http://a/pay", "")
+	if own != http.StatusOK || other != http.StatusServiceUnavailable || requests.Load() != 1 {
+		t.Errorf("the statuses are %d and %d, and the server saw %d requests", own, other, requests.Load())
 	}
 }
 

@@ -94,7 +94,7 @@ func denySecretReferences(req proto.Message) error {
 // admin role until it is listed here.
 var deployerSettings = []protoreflect.Name{
 	"service", "strategy", "strategy_config", "probe", "probe_config", "hold_new_variants", "last_resort",
-	"reporters", "clear_reporters", "upstream_timeout_ms", "primary", "primary_for",
+	"reporters", "clear_reporters", "upstream_timeout_ms", "primary", "primary_for", "force",
 }
 
 func denyAdminSettings(req *donav1.SetServicePolicyRequest) error {

@@ -370,3 +370,6 @@ func (k *Keeper) save(force bool) {
 		k.o.Alarms.Clear(unsavedAlarm)
 	}
 }
+
+// Kept returns the rules of a record as this host last read them.
+func (k *Keeper) Kept(key string) []*Rule { return k.o.Copy.rules(key) }

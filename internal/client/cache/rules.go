@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -87,9 +88,21 @@ func revokesCallers(old, next *donav1.CallerList) bool {
 	return !proto.Equal(rest, next)
 }
 
-// revokesIngress reports whether a rule of old was changed or deleted.
+// revokesIngress reports whether a rule of old was changed or deleted, or may lose requests to a new one.
 func revokesIngress(old, next []*donav1.Ingress) bool {
-	return slices.ContainsFunc(old, func(rule *donav1.Ingress) bool {
-		return !slices.ContainsFunc(next, func(other *donav1.Ingress) bool { return proto.Equal(rule, other) })
+	added := missingFrom(old, next)
+	overtaken := func(rule *donav1.Ingress) bool {
+		suffix, wildcard := strings.CutPrefix(rule.GetHost(), "*")
+		return slices.ContainsFunc(added, func(other *donav1.Ingress) bool {
+			return other.GetHost() == rule.GetHost() || wildcard && strings.HasSuffix(other.GetHost(), suffix)
+		})
+	}
+	return len(missingFrom(next, old)) > 0 || slices.ContainsFunc(old, overtaken)
+}
+
+// missingFrom returns the rules that list lacks.
+func missingFrom(list, rules []*donav1.Ingress) []*donav1.Ingress {
+	return slices.DeleteFunc(slices.Clone(rules), func(rule *donav1.Ingress) bool {
+		return slices.ContainsFunc(list, func(other *donav1.Ingress) bool { return proto.Equal(rule, other) })
 	})
 }

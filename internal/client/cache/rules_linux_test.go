@@ -79,10 +79,11 @@ func TestFullDiskLeavesNoOutdatedCallers(t *testing.T) {
 }
 
 func TestFullDiskLeavesNoDeletedIngressRule(t *testing.T) {
-	rules := []*donav1.Ingress{{Service: "web", Host: "web.test"}, {Service: "admin", Host: "admin.test"}}
+	rules := []*donav1.Ingress{{Service: "web", Host: "web.test"}, {Service: "admin", Host: "admin.test"}, {Service: "pay", Host: "web.test", PathPrefix: "/pay"}}
 	save := func(n int) func(*cache.Dir) error {
 		return func(d *cache.Dir) error { return d.SaveIngress("", rules[:n]) }
 	}
 	expectAfterFullDisk(t, true, save(1), save(2))
 	expectAfterFullDisk(t, false, save(2), save(1))
+	expectAfterFullDisk(t, false, save(2), save(3)) // web would get the requests of pay
 }

@@ -27,6 +27,10 @@ type Rule struct {
 	AllowedRegions []string
 }
 
+// Hidden is the service of a rule that a proxy may not use. The rule keeps its requests from a
+// broader one. No service can have this name, so a proxy that does not know it finds no endpoint.
+const Hidden = "dona-hidden-route"
+
 // MaxPrefix is the most bytes of a path prefix.
 const MaxPrefix = 1 << 10
 

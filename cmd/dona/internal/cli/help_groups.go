@@ -131,6 +131,7 @@ var flagGroups = map[string][]helpGroup{
 		{"Load balancing and health", "strategy strategy-config probe probe-config last-resort upstream-timeout"},
 		{"mTLS and TCP services", "plaintext primary primary-for primary-by-probe"},
 		{"Rollouts", "hold-new-variants reporter"},
+		{"Confirmations", "force"},
 	},
 	"dona pool serve": {
 		{"Clients", "listen tls-cert tls-key socks-listen auth allow-anonymous allow-ports"},

@@ -108,6 +108,9 @@ func (c *Conn) RPCError(operation string, err error) error {
 	}
 	st, cause := status.Convert(err), protocol.ReasonOf(err)
 	msg := operation + ": " + withFlagHint(st.Message())
+	if cause == protocol.CutsOffCallers {
+		return &Error{Exit: ExitRefused, Kind: "REFUSED", Message: msg, reason: cause}
+	}
 	switch st.Code() {
 	case codes.InvalidArgument:
 		return &Error{Exit: ExitUsage, Kind: "INVALID_ARGUMENT", Message: msg, reason: cause}

@@ -25,7 +25,7 @@ func (s *Server) ServicesReady(ctx context.Context) error {
 // routedServices lists the services that requests can reach, other than that of --service.
 func (s *Server) routedServices() []string {
 	services := s.siteServices()
-	for _, rule := range s.ingress.Table().Rules() {
+	for _, rule := range s.ingress.Rules() {
 		services = append(services, rule.Service)
 	}
 	return services

@@ -168,8 +168,8 @@ func TestWorkloadIdentity(t *testing.T) {
 	c.awaitStats(1, 0)
 	// The idle connection to the same address was verified for web only.
 	p.expectHandshakeFailure("billing.test", "expected spiffe://example.org/svc/billing")
-	c.dona("share", "set", "web", "--consumer", "billing")
-	systest.Until(t, "the rule to be withdrawn", func() bool { return strings.HasPrefix(p.get("/", "Host: shop.test"), "404") })
+	c.dona("share", "set", "web", "--consumer", "billing", "--force")
+	systest.Until(t, "the rule to be withdrawn", func() bool { return strings.HasPrefix(p.get("/", "Host: shop.test"), "503") })
 
 	if out, err := c.command("proxy", "--listen", "127.0.0.1:0").CombinedOutput(); err == nil || !strings.Contains(string(out), "requires a workload identity") {
 		t.Errorf("with an operator's identity: %v: %s", err, out)

@@ -36,7 +36,7 @@ func expectNoCalls(t *testing.T, what string, p *process, requests *atomic.Int32
 
 func TestExcludedProxyStopsCalling(t *testing.T) {
 	for name, command := range map[string]string{
-		"not shared": "share set pay --consumer billing",
+		"not shared": "share set pay --consumer billing --force",
 		"revoked":    "svid revoke spiffe://example.org/svc/front",
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -118,7 +118,7 @@ func TestRestartedProxyPrefersAnyReachableHost(t *testing.T) {
 	for _, withSilentHost := range []bool{false, true, true} { // the proxy starts with a random host
 		silent[0].Store(withSilentHost)
 		serveOnce()
-		c.dona("policy", "set", "pay", "--region", "eu")
+		c.dona("policy", "set", "pay", "--region", "eu", "--force")
 		p := c.launch(flags...)
 		expectNoCalls(t, "under a new policy", p, requests)
 		p.terminate()

@@ -172,9 +172,9 @@ func (s *xdsSite) changeStrategy() {
 func (s *xdsSite) deny() {
 	last := "v2"
 	for _, step := range [][2]string{
-		{"dona policy set web --region mars", denied},
+		{"dona policy set web --region mars --force", denied},
 		{"dona policy set web --region us", "v2.us"},
-		{"dona share set web --consumer billing", denied},
+		{"dona share set web --consumer billing --force", denied},
 		{"dona share set web --consumer shop --region eu", "v2.us"},
 		{"dona svid revoke svc/shop", denied},
 	} {

@@ -52,7 +52,7 @@ func TestAServiceOutsideTheBoundaryRequiresAnException(t *testing.T) {
 	}
 
 	s.stage("the exception is removed")
-	s.dona("policy set pay --cross-boundary=false")
+	s.dona("policy set pay --cross-boundary=false --force")
 	s.awaitSnapshots()
 	s.expectDenied(orders)
 

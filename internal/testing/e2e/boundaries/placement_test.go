@@ -76,7 +76,7 @@ func TestCallerDeclaresAWrongRegion(t *testing.T) {
 	s.dona("policy set pay --cross-boundary")
 	s.placeOrders(typo)
 	systest.Until(t, "the calls to be attested as unplaced", func() bool { return s.attest().count(withResult(residency.Unplaced)) == 60 })
-	s.dona("policy set pay --cross-boundary=false")
+	s.dona("policy set pay --cross-boundary=false --force")
 	s.awaitSnapshots()
 	s.expectUnplaced(typo, "dona region set eu-wst")
 

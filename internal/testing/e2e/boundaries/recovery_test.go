@@ -56,14 +56,14 @@ func newBank(s *shop) bank {
 // changeRules makes the changes that a backup lacks.
 func (b bank) changeRules() {
 	b.dona("region set eu-west --boundary eu --force")
-	b.dona("policy set rates --cross-boundary=false")
-	b.dona("policy set archive --region eu-west")
+	b.dona("policy set rates --cross-boundary=false --force")
+	b.dona("policy set archive --region eu-west --force")
 	b.dona("share clear news")
-	b.dona("ingress set news news.example.org --region eu-west")
+	b.dona("ingress set news news.example.org --region eu-west --force")
 	b.dona("flag set news key --server-only")
 	b.dona("token revoke", strings.Split(b.Read("token"), "_")[1])
 	b.dona("svid revoke svc/thief")
-	b.dona("share set vault --consumer teller")
+	b.dona("share set vault --consumer teller --force")
 }
 
 // expectRules starts a new caller for each of bankCalls, and counts its calls at the server.

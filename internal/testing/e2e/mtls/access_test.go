@@ -52,8 +52,8 @@ func TestAccessEndsAndSurvivesOutages(t *testing.T) {
 	thief, awaitThiefCut := a.connect("batch")
 
 	t.Log("an exclusion")
-	a.dona("share set pay --consumer front,orders,batch")
-	a.dona("share set orders --consumer front,batch")
+	a.dona("share set pay --consumer front,orders,batch --force")
+	a.dona("share set orders --consumer front,batch --force")
 	awaitAdsCut()
 	ads.await("pay", "no access to service pay: this service is not shared")
 	ads.await("orders", "no access to service orders: this service is not shared")

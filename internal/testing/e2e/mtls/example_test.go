@@ -33,7 +33,7 @@ func TestExampleAndPythonClient(t *testing.T) {
 	greet := fmt.Sprintf("%s %s %s id", debianPython, a.Checkout("internal/testing/e2e/mtls/testdata/greet.py"), address)
 	a.AwaitOutput(greet, "OK")
 	server.WaitForOutput("reports called for user-7")
-	a.dona("share set greeter --consumer web")
+	a.dona("share set greeter --consumer web --force")
 	a.UntilPrinted("PERMISSION_DENIED greeter is not shared with reports", greet)
 	a.dona("share set greeter --consumer web,reports")
 	a.UntilPrinted("OK", greet)

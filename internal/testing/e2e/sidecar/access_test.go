@@ -57,8 +57,8 @@ func TestServersCloseTheConnectionsOfAnExcludedCaller(t *testing.T) {
 	t.Parallel()
 	for name, exclude := range map[string]func(*system){
 		"sharing": func(s *system) {
-			s.dona("share set pay --consumer billing")
-			s.dona("share set db --consumer billing")
+			s.dona("share set pay --consumer billing --force")
+			s.dona("share set db --consumer billing --force")
 		},
 		"revocation": func(s *system) { s.dona("svid revoke svc/web --reason stolen") },
 	} {
@@ -110,7 +110,8 @@ func TestForbiddingPlaintextEndsItsConnections(t *testing.T) {
 	s.Must(err)
 	s.UntilPrinted("PLAINTEXT CALLER", "dona status pay")
 
-	s.MustPrint(0, "pay now rejects plaintext from 127.0.0.1", "dona policy set pay --plaintext=false")
+	s.MustPrint(systest.ExitRefused, "callers of pay: 127.0.0.1 (plaintext)", "dona policy set pay --plaintext=false")
+	s.MustPrint(0, "pay now rejects plaintext from 127.0.0.1", "dona policy set pay --plaintext=false --force")
 	s.expectClosed(socket)
 	s.awaitResponse("http://"+address, "403 pay requires mTLS")
 }

@@ -86,7 +86,7 @@ func TestAChainMovesToMTLSAndOutlastsItsHost(t *testing.T) {
 	stop := c.load(c.url)
 	c.startLedger("v2", "--mtls")
 	c.Sh("dona rollout watch ledger --variant v2")
-	c.dona("policy set ledger --plaintext=false")
+	c.dona("policy set ledger --plaintext=false --force")
 	spare := c.startLedger("v2", "--mtls")
 	c.awaitOrders()
 	c.awaitOrders()
@@ -111,7 +111,7 @@ func TestAChainMovesToMTLSAndOutlastsItsHost(t *testing.T) {
 	c.awaitOrders()
 	c.expectNoFailure(stop())
 
-	c.dona("share set db --consumer backup")
+	c.dona("share set db --consumer backup --force")
 	systest.Until(t, "the ledger's session to end", func() bool {
 		return c.postgres.SQL("SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'INSERT%'") == "0"
 	})

@@ -166,7 +166,7 @@ func TestFullDiskKeepsNoRemovedCaller(t *testing.T) {
 	s.awaitCached(cache, "callers.db")
 	disk.Fill()
 	link.GRPC[0].Impair(systest.Impairment{Drop: true}, systest.Impairment{Drop: true})
-	s.dona("share set db --consumer other")
+	s.dona("share set db --consumer other --force")
 	s.expectClosed(pooled)
 
 	s.cluster.Hosts[0].Stop(systest.Patience)

@@ -40,7 +40,7 @@ func TestADatabaseAdmitsNoServiceUntilARuleNamesIt(t *testing.T) {
 	// The caller keeps its routes, so the port alone rejects it.
 	link.Impair(systest.Impairment{Drop: true}, systest.Impairment{Drop: true})
 	seen := len(blog.Output())
-	s.MustPrint(0, "no other service may call it", "dona share clear db")
+	s.MustPrint(0, "no other service may call it", "dona share clear db --force")
 	systest.Until(t, "the port's denial", func() bool {
 		s.Sh("%s -c 'SELECT 1' 2>&1 || true", db.Client(local))
 		return strings.Contains(blog.Output()[seen:], command)

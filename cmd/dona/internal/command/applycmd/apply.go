@@ -58,7 +58,7 @@ func (o *applyOptions) add(cmd *cobra.Command) {
 	fl.BoolVar(&o.request.Supersede, "supersede", false, "replace an active rollout of another variant, or abort it to return to stable")
 	fl.BoolVar(&o.request.Retry, "retry", false, "start a variant again after an abort, or after its quarantine was lifted")
 	fl.StringSliceVar(&o.request.Enable, "enable", nil, "SERVICE/FLAG of a disabled flag that the files may enable, redefine or prune; may be repeated")
-	fl.BoolVar(&o.request.Force, "force", false, "change the regions even if callers lose a service or endpoints are excluded")
+	fl.BoolVar(&o.request.Force, "force", false, "apply the files even if connected callers lose a service or endpoints are excluded")
 	fl.BoolVar(&o.request.ReleaseCallers, "release-callers", false, "change the regions even if callers leave their boundary; with --prune, delete omitted residency and sharing rules")
 }
 
@@ -106,8 +106,8 @@ Changing "variant" starts a rollout. Each service changes in one transaction, an
 changes if any file is invalid. If "variant" was rolled back or aborted, the other settings
 still apply, and the exit code is 1.
 
-A document with "regions" is applied first, and checked as by "dona region set": if it would
-cut off or release callers, the command lists them, changes nothing and exits 4.
+If the files would cut off connected callers, or release them from a boundary, the command
+lists them, changes nothing and exits 4. A document with "regions" is applied first.
 
 --dry-run evaluates the files' checks instead. To preview the changes, use dona diff. The
 default --timeout of both commands is one minute, and up to ten for large files.`,

@@ -36,27 +36,33 @@ func parseRoute(text string) (host, prefix string, err error) {
 }
 
 func ingressSetCommand(a *cliapp.App) *cobra.Command {
-	var regions []string
+	request := &donav1.SetIngressRequest{}
 	cmd := &cobra.Command{
 		Use:   "set SERVICE HOST[/PATH]",
 		Short: "Route requests for a hostname and path prefix to a service",
 		Example: `  dona ingress set checkout shop.example.com/api --region eu-west
   dona ingress set pages '*.example.com'`,
 		Long: `HOST is an exact name or a wildcard such as *.example.com. An exact name takes precedence
-over a wildcard; after that the longest prefix wins. Prefixes match whole path segments.`,
+over a wildcard; after that the longest prefix wins. Prefixes match whole path segments.
+
+An existing rule keeps its regions unless you pass --region or --clear-regions. If a connected
+proxy would have no endpoint in the new regions, the command names it, changes nothing and exits 4.`,
 		Args: cliapp.Args("SERVICE", "HOST/PATH"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			host, prefix, err := parseRoute(args[1])
 			if err != nil {
 				return err
 			}
-			if err := cliapp.CheckRegions(regions); err != nil {
+			if err := checkRegions(request.AllowedRegions, request.ClearRegions); err != nil {
 				return err
 			}
-			rule := &donav1.Ingress{Service: args[0], Host: host, PathPrefix: prefix, AllowedRegions: regions}
+			request.Service, request.Host, request.PathPrefix = args[0], host, prefix
 			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
-				request := &donav1.SetIngressRequest{Service: rule.Service, Host: host, PathPrefix: prefix, AllowedRegions: regions}
-				if _, err := cliapp.Call(c, "ingress of "+rule.Service, c.Control.SetIngress, request); err != nil {
+				if _, err := cliapp.Call(c, "ingress of "+request.Service, c.Control.SetIngress, request); err != nil {
+					return err
+				}
+				rule, err := storedRule(c, request)
+				if err != nil {
 					return err
 				}
 				if warning := setup.IgnoredRule(rule); warning != "" {
@@ -66,8 +72,32 @@ over a wildcard; after that the longest prefix wins. Prefixes match whole path s
 			})
 		},
 	}
-	cmd.Flags().StringSliceVar(&regions, "region", nil, "region allowed to serve these requests; may be repeated")
+	cmd.Flags().StringSliceVar(&request.AllowedRegions, "region", nil, "region allowed to serve these requests; may be repeated; replaces the current list")
+	cmd.Flags().BoolVar(&request.ClearRegions, "clear-regions", false, "let every region serve these requests")
+	forceFlag(cmd, &request.Force)
 	return cmd
+}
+
+// storedRule returns the rule that a request has set, with the regions that the host has kept.
+func storedRule(c *cliapp.Conn, request *donav1.SetIngressRequest) (*donav1.Ingress, error) {
+	status, err := c.Status(request.Service)
+	for _, rule := range status.GetIngresses() {
+		if rule.GetHost() == request.Host && rule.GetPathPrefix() == request.PathPrefix {
+			return rule, nil
+		}
+	}
+	return &donav1.Ingress{Service: request.Service, Host: request.Host, PathPrefix: request.PathPrefix, AllowedRegions: request.AllowedRegions}, err
+}
+
+func checkRegions(regions []string, clearRegions bool) error {
+	if clearRegions && regions != nil {
+		return cliapp.Usagef("--clear-regions cannot be combined with --region")
+	}
+	return cliapp.CheckRegions(regions)
+}
+
+func forceFlag(cmd *cobra.Command, force *bool) {
+	cmd.Flags().BoolVar(force, "force", false, "apply the change even if it cuts off connected callers")
 }
 
 func ingressDeleteCommand(a *cliapp.App) *cobra.Command {

@@ -31,7 +31,7 @@ type policyFlags struct {
 	perBatch, lastResort     bool
 	crossBoundary, plaintext bool
 	primary, primaryFor      string
-	primaryByProbe           bool
+	primaryByProbe, force    bool
 	upstreamTimeout          time.Duration
 }
 
@@ -53,13 +53,13 @@ func policySetCommand(a *cliapp.App) *cobra.Command {
   dona policy set db --primary db-2
   dona policy set db --probe pg-primary --primary-by-probe
   dona policy set rates --cross-boundary`,
-		Long: `Changing the strategy or the probe clears its configuration.
+		Long: `Changing the strategy or the probe clears its configuration. If the change would cut off
+connected callers, the command names them, changes nothing and exits 4.
 
 --cross-boundary=false waits up to 3 s for the service's callers to confirm the change, and
 names those whose calls may still leave a boundary.
 
---plaintext=false is rejected while an endpoint that has traffic lacks mTLS. Before you run it,
-check that dona status names no plaintext caller.
+--plaintext=false is rejected while an endpoint that has traffic lacks mTLS.
 
 --primary does not promote a replica: do that in the database first. It waits up to 10 s until the
 former primary refuses sessions or, if that cannot confirm, every caller has moved. Otherwise the
@@ -70,6 +70,7 @@ switch still applies, and the command names the callers and exits 5.`,
 			if err != nil {
 				return err
 			}
+			request.Force = f.force
 			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
 				keepsRuleID := request.Residency != nil && !cmd.Flags().Changed("rule-id") // the host replaces the whole rule
 				forbidsPlaintext := request.Plaintext != nil && !request.GetPlaintext()
@@ -120,6 +121,7 @@ switch still applies, and the command names the callers and exits 5.`,
 	fl.StringVar(&f.strategyConfig, "strategy-config", "", "plugin configuration: JSON or @FILE")
 	fl.StringVar(&f.probe, "probe", "", "probe plugin for the endpoints, or none")
 	fl.StringVar(&f.probeConfig, "probe-config", "", "plugin configuration: JSON or @FILE")
+	forceFlag(cmd, &f.force)
 	return cmd
 }
 

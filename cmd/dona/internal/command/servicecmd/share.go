@@ -28,10 +28,13 @@ func shareSetCommand(a *cliapp.App) *cobra.Command {
 		Example: `  dona share set checkout --consumer shop,edge --region eu-west
   dona share set checkout --consumer '*' --region eu-west
   dona share set checkout --consumer '*,reports'`,
-		Long: `This replaces the existing rule. Watch streams of consumers that lose access are closed
-immediately. Servers with mTLS also reject their calls; --region
-restricts only discovery. Only the consumers that you name receive the service's
-server-only flags; name them beside '*' to keep discovery open.`,
+		Long: `--consumer replaces the list of consumers. The rule keeps its regions unless you pass --region
+or --clear-regions. If a connected caller would lose access, the command names it, changes
+nothing and exits 4; to revoke a caller's access, use dona share remove.
+
+Servers with mTLS reject the calls of other services; --region restricts only discovery. Only
+the consumers that you name receive the service's server-only flags; name them beside '*' to
+keep discovery open.`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request.Service = args[0]
@@ -41,7 +44,7 @@ server-only flags; name them beside '*' to keep discovery open.`,
 			if err := checkConsumers(request.Consumers); err != nil {
 				return err
 			}
-			if err := cliapp.CheckRegions(request.AllowedRegions); err != nil {
+			if err := checkRegions(request.AllowedRegions, request.ClearRegions); err != nil {
 				return err
 			}
 			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
@@ -54,7 +57,9 @@ server-only flags; name them beside '*' to keep discovery open.`,
 	}
 	fl := cmd.Flags()
 	fl.StringSliceVar(&request.Consumers, "consumer", nil, "service allowed to watch, or '*'; may be repeated")
-	fl.StringSliceVar(&request.AllowedRegions, "region", nil, "region that consumers may watch from; may be repeated")
+	fl.StringSliceVar(&request.AllowedRegions, "region", nil, "region that consumers may watch from; may be repeated; replaces the current list")
+	fl.BoolVar(&request.ClearRegions, "clear-regions", false, "let consumers watch from every region")
+	forceFlag(cmd, &request.Force)
 	return cmd
 }
 
@@ -90,11 +95,12 @@ func shareRemoveCommand(a *cliapp.App) *cobra.Command {
 		Example: "  dona share remove db --consumer blog",
 		Long: `The rule keeps its other consumers and its regions. After the last consumer is removed, no
 other service may call. The command fails if the rule does not list a consumer, or if '*' would
-still admit it.`,
+still admit it. Removing '*' exits 4 if that would cut off a connected caller that you do not name.`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: changeConsumers(a, request),
 	}
 	cmd.Flags().StringSliceVar(&request.Remove, "consumer", nil, "service to exclude, or '*'; may be repeated")
+	forceFlag(cmd, &request.Force)
 	return cmd
 }
 
@@ -163,12 +169,13 @@ func warnSilentPorts(a *cliapp.App, status *donav1.StatusReply) {
 }
 
 func shareClearCommand(a *cliapp.App) *cobra.Command {
-	return &cobra.Command{
+	var force bool
+	cmd := &cobra.Command{
 		Use:   "clear SERVICE",
 		Short: "Delete a service's rule, which opens an HTTP service and closes a TCP service",
 		Args:  cliapp.Args("SERVICE"),
 		RunE: a.RunWithHost(func(c *cliapp.Conn, args []string) error {
-			request := &donav1.SetSharedServiceRequest{Service: args[0], Delete: true}
+			request := &donav1.SetSharedServiceRequest{Service: args[0], Delete: true, Force: force}
 			response, err := cliapp.Call(c, "sharing of "+args[0], c.Control.SetSharedService, request)
 			if err != nil {
 				return err
@@ -185,4 +192,6 @@ func shareClearCommand(a *cliapp.App) *cobra.Command {
 			return a.Print(response, func() []string { return []string{text} })
 		}),
 	}
+	forceFlag(cmd, &force)
+	return cmd
 }
