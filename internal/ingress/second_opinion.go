@@ -73,7 +73,7 @@ func (h *siteHop) fallbackOpinion(base http.RoundTripper, req *http.Request, res
 	watch, failure := s.Settings().Watch, h.FailureOf(req, resp)
 	route, target := failure.Page.Route, bake.Fallback
 	if variant == bake.Variant {
-		h.Test = s.Failures.TestOf(watch.GetTests(), failure)
+		h.Test = s.Failures.TestOf(h.TestsFor(req, h.Endpoint), failure)
 	}
 	switch {
 	case h.Test == nil && symptom != classify.Failure:

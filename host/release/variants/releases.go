@@ -76,8 +76,9 @@ func (r release) mayAct(f judge.Finding) bool {
 
 // mayBeSecurityFix reports whether a promoted variant denies access, which the other one would grant.
 // Any redirect may lead to a login page, whatever its target's name, and callers test all redirects alike.
+// Many applications hide what a user may not see behind 404 or another 4xx status.
 func (r release) mayBeSecurityFix(f judge.Finding) bool {
-	deniesAccess := f.Symptom == classify.Denied || f.Symptom == classify.Redirect
+	deniesAccess := f.Symptom == classify.Denied || f.Symptom == classify.Redirect || f.RefusesCredentials
 	return deniesAccess && r.phase != inSteps
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/dodona-project/dodona/internal/client/report"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/decide"
 )
 
 // tryOldVersion sends a client's next attempt to the old version, if the hosts are testing the route
@@ -23,7 +24,7 @@ func (h *Hop) tryOldVersion(req *http.Request, pick *client.Pick) {
 		return
 	}
 	s := h.Service
-	tests := s.Settings().Watch.GetTests()
+	tests := h.TestsFor(req, pick.Endpoint)
 	if len(tests) == 0 || h.belongsToVariant(req) {
 		return
 	}
@@ -46,6 +47,15 @@ func (h *Hop) tryOldVersion(req *http.Request, pick *client.Pick) {
 	h.Purpose, h.ReadOnly = purpose.Trial, pick.Assigned.Use != client.ForComparison
 	pick.Cancel()
 	*pick = other
+}
+
+// TestsFor returns the running tests that may send a request to the old version instead of an endpoint.
+func (h *Hop) TestsFor(req *http.Request, e decide.Endpoint) []*donav1.RouteTest {
+	tests := h.Service.Settings().Watch.GetTests()
+	if slices.ContainsFunc(tests, (*donav1.RouteTest).GetOnlyWithoutCredentials) && mayHaveCredentials(req, e) {
+		return slices.DeleteFunc(slices.Clone(tests), (*donav1.RouteTest).GetOnlyWithoutCredentials)
+	}
+	return tests
 }
 
 // belongsToVariant reports whether a request is for a version's own file, or for a lasting connection.

@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/internal/client/report"
 	"github.com/dodona-project/dodona/internal/evidence/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/decide"
 )
 
 // keepOperation reads the body of a small GraphQL request, and returns the body to send.
@@ -104,6 +105,16 @@ func (a *attempt) describeClient(s *report.Sample) {
 	kind := reqkind.Of(a.Req)
 	loadsPage := kind.Page && reqkind.IsRead(a.Req)
 	s.OwnPage = loadsPage || !kind.Page && !kind.FromPage // no form or script has sent it
+	mayBeRefused := a.Resp != nil && (a.Resp.StatusCode >= http.StatusBadRequest || a.IsGRPC())
+	s.WithoutCredentials = mayBeRefused && !mayHaveCredentials(a.Req, a.Pick.Endpoint)
+}
+
+// mayHaveCredentials also counts the identity of a service that calls over mTLS. A proxy's identity says
+// nothing about a browser.
+func mayHaveCredentials(req *http.Request, to decide.Endpoint) bool {
+	kind := reqkind.Of(req)
+	mayBeService := to.MTLS && !kind.Page && !kind.FromPage
+	return mayBeService || reqkind.MayHaveCredentials(req)
 }
 
 func (a *attempt) describeHTTP(s *report.Sample, complete bool) {

@@ -29,7 +29,7 @@ type Sample struct {
 	Missing, GraphQLErrors, PageWithoutSticky, OpenPage bool
 	AnonymousRead, WorksOnStable, WorkedForClient       bool
 	Credentials, Test, Uncounted, SharedRoute           bool
-	Repetition, OwnPage                                 bool
+	Repetition, OwnPage, WithoutCredentials             bool
 }
 
 // sampledCall is a call that is reported individually.
@@ -76,7 +76,7 @@ func (s Sample) proto() *donav1.CallSample {
 		AnonymousRead: s.AnonymousRead, WorksOnStable: s.WorksOnStable, WorkedForClient: s.WorkedForClient,
 		Handler: s.Handler, Operation: s.Operation, Network: s.Network, Standing: s.Standing,
 		Credentials: s.Credentials, Test: s.Test, Uncounted: s.Uncounted, SharedRoute: s.SharedRoute, Shapes: s.Shapes,
-		Repetition: s.Repetition, OwnPage: s.OwnPage,
+		Repetition: s.Repetition, OwnPage: s.OwnPage, WithoutCredentials: s.WithoutCredentials,
 	}
 }
 

@@ -42,6 +42,8 @@ type Finding struct {
 	NeverWorked  bool // on the new version
 	WorkedBefore bool // on the old one
 	Recovered    bool // it has worked on the new version since the latest failure
+	// RefusesCredentials means that some failure was a 4xx response to a request that may have had credentials.
+	RefusesCredentials bool
 	// SomeCallerCannotTest means that a caller that runs no tests, such as a gRPC client, has reported a
 	// failure. NoCallerTests means that such callers have reported all of them.
 	SomeCallerCannotTest, NoCallerTests bool
@@ -76,6 +78,7 @@ func newFinding(l *log, latest *statev1.LatestFailure) Finding {
 	f := Finding{
 		Symptom: classify.ParseSymptom(latest.Symptom), Name: l.name(), Code: latest.Code, Latest: time.Unix(latest.ReceivedUnix, 0),
 		Shapes: l.Shapes, at: l.scope(), operation: l.Operation, redirect: latest.Redirect,
+		RefusesCredentials: latest.Credentials && l.ShapeId == 0,
 	}
 	if f.Symptom == classify.RedirectLoop && f.redirect == classify.ToLocalhost { // see symptomOf
 		f.Symptom = classify.Redirect
@@ -189,6 +192,7 @@ func (f Finding) Test(now time.Time, promoted bool) *donav1.RouteTest {
 	return &donav1.RouteTest{
 		Route: f.at.route, Query: f.at.query, Symptom: f.symptomName(),
 		UntilUnix: f.TestUntil.Unix(), OnlyReturning: promoted && isRefusal(f.Symptom),
+		OnlyWithoutCredentials: promoted && isClientStatus(f.Symptom),
 	}
 }
 

@@ -296,6 +296,7 @@ func (l *log) noteFailure(o Outcome) {
 		l.Latest = slices.Delete(l.Latest, at, at+1)
 	}
 	latest.Code, latest.Redirect, latest.ReceivedUnix = o.Code, o.Sample.GetRedirect(), o.Received.Unix()
+	latest.Credentials = latest.Credentials || o.refusesCredentials()
 	l.Latest = append(l.Latest, latest)
 }
 

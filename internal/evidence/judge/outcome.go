@@ -68,6 +68,17 @@ func (o Outcome) rejectsScanner() bool {
 	return public && isRefusal(o.Symptom)
 }
 
+// refusesCredentials reports whether the outcome is a 4xx response to a request that may have had
+// credentials. A caller that does not tell may have sent any.
+func (o Outcome) refusesCredentials() bool {
+	return isClientStatus(o.Symptom) && !o.Sample.GetMissing() && !o.Sample.GetWithoutCredentials()
+}
+
+// isClientStatus reports whether a symptom stands for a 4xx status, or for such a gRPC code.
+func isClientStatus(s classify.Symptom) bool {
+	return s == classify.NotFound || s == classify.ClientError || s == classify.Denied
+}
+
 func (o Outcome) person() uint32 { return classify.Client(o.Sample) }
 
 // isRefusal reports whether a healthy version may respond with a symptom to a user's mistake, or on purpose.

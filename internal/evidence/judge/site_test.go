@@ -44,7 +44,7 @@ const (
 // outcome takes one to five seconds.
 func (s *site) outcome(to uint8, client uint32, route string, status int) Outcome {
 	s.now = s.now.Add(time.Duration(1+s.random.IntN(5)) * time.Second)
-	sample := &donav1.CallSample{Route: route, Visitor: 1 + client, Network: 1000 + client, Standing: standingReturning, Test: to == fromTest || to == copied}
+	sample := &donav1.CallSample{Route: route, Visitor: 1 + client, Network: 1000 + client, Standing: standingReturning, WithoutCredentials: true, Test: to == fromTest || to == copied}
 	sample.Repetition, sample.Uncounted = to == repeated, to == repeated || to == copied
 	if s.identify != nil {
 		s.identify(sample)

@@ -3051,10 +3051,12 @@ type ConnectionRules struct {
 	Balanced bool   `protobuf:"varint,4,opt,name=balanced,proto3" json:"balanced,omitempty"` // with tcp: there is no primary, and connections are spread over the endpoints
 	// With tcp: see PrimaryAssignment.epoch. A caller keeps a primary that it has from a higher epoch,
 	// unless this is 0.
-	PrimaryEpoch  uint64 `protobuf:"varint,5,opt,name=primary_epoch,json=primaryEpoch,proto3" json:"primary_epoch,omitempty"`
-	PrimaryLost   bool   `protobuf:"varint,6,opt,name=primary_lost,json=primaryLost,proto3" json:"primary_lost,omitempty"` // with tcp: the hosts have lost the primary, so a caller keeps the one that it has
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	PrimaryEpoch uint64 `protobuf:"varint,5,opt,name=primary_epoch,json=primaryEpoch,proto3" json:"primary_epoch,omitempty"`
+	PrimaryLost  bool   `protobuf:"varint,6,opt,name=primary_lost,json=primaryLost,proto3" json:"primary_lost,omitempty"` // with tcp: the hosts have lost the primary, so a caller keeps the one that it has
+	// With tcp: set while the primary is silent. It is the later of the two times in LastResortEndpoint.
+	PrimarySilentUnixMs int64 `protobuf:"varint,7,opt,name=primary_silent_unix_ms,json=primarySilentUnixMs,proto3" json:"primary_silent_unix_ms,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *ConnectionRules) Reset() {
@@ -3127,6 +3129,13 @@ func (x *ConnectionRules) GetPrimaryLost() bool {
 		return x.PrimaryLost
 	}
 	return false
+}
+
+func (x *ConnectionRules) GetPrimarySilentUnixMs() int64 {
+	if x != nil {
+		return x.PrimarySilentUnixMs
+	}
+	return 0
 }
 
 // The boundary that a snapshot was made for. The snapshot already has only the endpoints inside
@@ -12541,8 +12550,8 @@ type CallSample struct {
 	Shapes      []*ShapeObservation `protobuf:"bytes,29,rep,name=shapes,proto3" json:"shapes,omitempty"`                               // with RouteWatch.inspect; at most 64
 	Repetition  bool                `protobuf:"varint,30,opt,name=repetition,proto3" json:"repetition,omitempty"`                      // the proxy sent a failed read to the same variant again; always uncounted
 	OwnPage     bool                `protobuf:"varint,31,opt,name=own_page,json=ownPage,proto3" json:"own_page,omitempty"`             // the request does not come from an open page of another variant
-	// The caller has seen the request, and found nothing by which the application could know its user,
-	// such as a cookie or a token. Unless it is set, a 4xx response may be a security fix.
+	// With a 4xx status or such a gRPC code: the caller has found nothing in the request by which the
+	// application could know its user, such as a cookie or a token. Otherwise it may be a security fix.
 	WithoutCredentials bool `protobuf:"varint,32,opt,name=without_credentials,json=withoutCredentials,proto3" json:"without_credentials,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
@@ -13681,14 +13690,15 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0fSECTION_WEIGHTS\x10\x01\x12\x15\n" +
 	"\x11SECTION_RESIDENCY\x10\x02\x12\x10\n" +
 	"\fSECTION_PLAN\x10\x03\x12 \n" +
-	"\x1cSECTION_QUARANTINED_VARIANTS\x10\x04\"\xc6\x01\n" +
+	"\x1cSECTION_QUARANTINED_VARIANTS\x10\x04\"\xfb\x01\n" +
 	"\x0fConnectionRules\x12#\n" +
 	"\rmtls_required\x18\x01 \x01(\bR\fmtlsRequired\x12\x10\n" +
 	"\x03tcp\x18\x02 \x01(\bR\x03tcp\x12\x18\n" +
 	"\aprimary\x18\x03 \x01(\tR\aprimary\x12\x1a\n" +
 	"\bbalanced\x18\x04 \x01(\bR\bbalanced\x12#\n" +
 	"\rprimary_epoch\x18\x05 \x01(\x04R\fprimaryEpoch\x12!\n" +
-	"\fprimary_lost\x18\x06 \x01(\bR\vprimaryLost\"\xd5\x01\n" +
+	"\fprimary_lost\x18\x06 \x01(\bR\vprimaryLost\x123\n" +
+	"\x16primary_silent_unix_ms\x18\a \x01(\x03R\x13primarySilentUnixMs\"\xd5\x01\n" +
 	"\n" +
 	"Boundaries\x12\x16\n" +
 	"\x06caller\x18\x01 \x01(\tR\x06caller\x12>\n" +
