@@ -35,7 +35,7 @@ type Snapshot struct {
 	fresh     int  // encoded bytes that no earlier snapshot holds
 	damage    []string
 	degraded  string // how last-resort routing is in use; empty if it is not
-	withheld  bool   // a variant that has never served is kept out of the last resort
+	withheld  bool   // a variant that has never served is kept out of the last resort only until the split cannot recover
 
 	// watched replaces this snapshot for watchers while only unhealthy or terminating
 	// endpoints are left. It lists them as eligible, for clients that ignore LastResort.
@@ -182,7 +182,7 @@ func (s *Snapshot) readEndpoints(tx store.ReadTx, service string, previous *Snap
 		err := stored.Parse(key, rec.Value, &state)
 		into.message, into.ejected, into.cause = state.Endpoint, state.Out, lastResortCause(&state)
 		into.starting, into.tcp, into.exposed = starting(&state), state.Tcp, state.ExposedAddress
-		into.replica = state.Replica
+		into.replica, into.hasTests = state.Replica, state.HasTests
 		into.misplaced = err == nil && s.regions.Excludes(state.Endpoint)
 		return true, err
 	}

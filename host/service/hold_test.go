@@ -56,6 +56,14 @@ func (w *world) play(steps string) {
 			w.update(func(tx store.Tx) error {
 				return w.plane.PutRolloutTemplate(tx, "web", &donav1.StartRolloutRequest{Service: "web"})
 			})
+		case "tested":
+			b.HasTests = true
+			w.register(b)
+		case "approval":
+			steps := []*donav1.RolloutStep{{Approval: id == "first"}, {BasisPoints: 500, Approval: true}, {BasisPoints: 10_000}}
+			w.update(func(tx store.Tx) error {
+				return w.plane.PutRolloutTemplate(tx, "web", &donav1.StartRolloutRequest{Service: "web", Schedule: steps})
+			})
 		case "split":
 			weights := []*donav1.VariantWeight{{Variant: "a", Weight: 50}, {Variant: "b", Weight: 50}}
 			w.update(func(tx store.Tx) error { return w.plane.PutWeights(tx, "web", weights, "") })
@@ -131,6 +139,11 @@ func TestHeldVariantAsLastResort(t *testing.T) {
 		"run a, weights a, reconnect b":                   "a",
 		"up a, up b, restart a":                           "",
 		"up a, up b, leave a":                             "b",
+		"up a, tested b, leave a":                         "",
+		"up a, up b, approval first, leave a":             "",
+		"up a, up b, approval later, leave a":             "b",
+		"up a, up b, approval first, leave a, settings":   "b",
+		"up b, up a, weights a, approval first, leave a":  "b",
 		"up a, up b, drain a":                             "b",
 		"pods a, pods b, terminate a":                     "b",
 		"up a, up b, rolling b, fail a":                   "b",

@@ -24,6 +24,7 @@ type item[M proto.Message] struct {
 	misplaced bool // its address lies only in other regions' networks, so it is not used at all
 	tcp       bool
 	replica   bool
+	hasTests  bool
 	exposed   string                          // where its application is reachable without mTLS
 	cause     donav1.LastResortEndpoint_Cause // set if it can serve only as a last resort
 }

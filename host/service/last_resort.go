@@ -113,26 +113,29 @@ func exclusionNote(c *donav1.ConfigSnapshot) (note string) {
 	return note
 }
 
-// omitUnfit removes the variants whose instances were told to stop and, while the split may recover,
-// those that have never served. If the split names a retired one, it does so at 0% without standby,
-// which excludes it already.
+// omitUnfit removes the variants whose instances were told to stop. It also removes those that have never
+// served, while the split may recover or they await an approval or their own tests. If the split names a
+// retired one, it does so at 0% without standby, which excludes it already.
 func (p *Plane) omitUnfit(tx store.ReadTx, s *Snapshot, r *donav1.LastResort) error {
 	if len(r.Variants) == 0 {
 		return nil
 	}
-	history, err := p.VariantHistory(tx, s.Config.Service)
+	history, historyErr := p.VariantHistory(tx, s.Config.Service)
+	needsApproval, err := approvesBeforeTraffic(tx, s.Config.Service)
 	retired, trusted, mayRecover := retiredVariants(history), trustedVariants(history), s.splitMayRecover(r)
 	var unfit []string
 	for _, variant := range r.Variants {
-		held := mayRecover && !slices.Contains(trusted, variant)
+		hasTests := slices.ContainsFunc(s.stored, func(e *item[*donav1.Endpoint]) bool { return e.hasTests && e.message.Variant == variant })
+		isNew, gated := !slices.Contains(trusted, variant), needsApproval || hasTests
+		held := isNew && (mayRecover || gated)
 		if held || slices.Contains(retired, variant) {
 			unfit = append(unfit, variant)
 		}
-		s.withheld = s.withheld || held
+		s.withheld = s.withheld || held && !gated
 	}
 	r.Variants = slices.DeleteFunc(r.Variants, func(variant string) bool { return slices.Contains(unfit, variant) })
 	r.Endpoints = slices.DeleteFunc(r.Endpoints, func(e *donav1.LastResortEndpoint) bool { return slices.Contains(unfit, e.Endpoint.Variant) })
-	return err
+	return cmp.Or(historyErr, err)
 }
 
 // splitMayRecover reports whether a variant of the split has an endpoint that is not deregistering. It
@@ -167,12 +170,14 @@ func permitted(c *donav1.ConfigSnapshot, e *donav1.Endpoint) bool {
 }
 
 func (s *Snapshot) lastResortEndpoints(silent []*statev1.SilentEndpoint) (all []*donav1.LastResortEndpoint) {
-	add := func(e *donav1.Endpoint, cause donav1.LastResortEndpoint_Cause, since int64) {
+	add := func(e *donav1.Endpoint, cause donav1.LastResortEndpoint_Cause, silence *statev1.SilentEndpoint) {
 		usable := e.GetId() != "" && !s.closed && !s.lacksMTLS(e)
 		if usable && permitted(s.Config, e) && !s.regions.Excludes(e) {
 			e = proto.CloneOf(e)
 			e.LbWeight = lastResortWeight
-			all = append(all, &donav1.LastResortEndpoint{Endpoint: e, Cause: cause, SilentUnixMs: since})
+			all = append(all, &donav1.LastResortEndpoint{
+				Endpoint: e, Cause: cause, SilentUnixMs: silence.GetSinceMs(), ConfirmedUnixMs: silence.GetConfirmedMs(),
+			})
 		}
 	}
 	unclaimed := make(map[string]bool, len(silent)) // addresses
@@ -182,13 +187,13 @@ func (s *Snapshot) lastResortEndpoints(silent []*statev1.SilentEndpoint) (all []
 	for _, e := range s.stored {
 		delete(unclaimed, e.message.Address)
 		if e.cause != 0 && len(all) < maxLastResort {
-			add(e.message, e.cause, 0)
+			add(e.message, e.cause, nil)
 		}
 	}
 	for _, e := range silent {
 		// A registration of the same ID or address takes precedence over the entry.
 		if _, registered := findEndpoint(s.stored, e.Endpoint.GetId()); !registered && unclaimed[e.Endpoint.GetAddress()] {
-			add(e.Endpoint, donav1.LastResortEndpoint_CAUSE_SILENT, e.SinceMs)
+			add(e.Endpoint, donav1.LastResortEndpoint_CAUSE_SILENT, e)
 		}
 	}
 	slices.SortFunc(all, func(a, b *donav1.LastResortEndpoint) int { return cmp.Compare(a.Endpoint.Id, b.Endpoint.Id) })

@@ -50,8 +50,12 @@ func (reportRecords) SharedWith(tx store.ReadTx, service, caller string) (bool, 
 	return err == nil && access.Admits(caller), err
 }
 
-func (r reportRecords) DropClosed(tx store.Tx, service string, ids []string) error {
-	return r.dropClosed(tx, service, ids)
+func (r reportRecords) NoteReach(tx store.Tx, service string, problems *donav1.RoutingProblems) error {
+	changed, err := noteReach(tx, service, problems)
+	if err != nil || !changed {
+		return err
+	}
+	return r.touch(tx, service, change{urgent: true})
 }
 
 func (reportRecords) StatsKeys(service string, s *reports.Stats) []string {

@@ -116,19 +116,6 @@ func saveSilent(tx store.Tx, service string, state *statev1.LastResortState) err
 	return store.Save(tx, lastresort.Key(service), state)
 }
 
-// dropClosed forgets silent endpoints that refused a caller's connection, before another
-// program takes their ports. It keeps those that other callers still use.
-func (p *Plane) dropClosed(tx store.Tx, service string, ids []string) error {
-	dropped, err := dropSilent(tx, service, func(s *statev1.SilentEndpoint) bool {
-		inUse := s.ServedMs > s.SinceMs && tx.Now().Sub(time.UnixMilli(s.ServedMs)) < 2*useResolution
-		return !inUse && slices.Contains(ids, s.Endpoint.GetId())
-	})
-	if err != nil || !dropped {
-		return err
-	}
-	return p.touch(tx, service, change{urgent: true})
-}
-
 // claimAddress makes a new or changed endpoint the owner of its address, and drops the
 // silent endpoints that had its address or ID. old may be nil. The caller touches service.
 func (p *Plane) claimAddress(tx store.Tx, service string, old, e *donav1.Endpoint) error {
@@ -236,5 +223,6 @@ func markServed(s *statev1.SilentEndpoint, now time.Time) (changed bool) {
 		return false
 	}
 	s.ServedMs, s.FailingSinceMs = now.UnixMilli(), 0
+	markReached(s, now)
 	return true
 }

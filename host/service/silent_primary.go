@@ -19,21 +19,24 @@ import (
 // other. So a primary that is silent, or that fails the hosts' probe, stays in their snapshot. It is an
 // ordinary endpoint there, because callers stop using a last resort that has refused a connection.
 
-// unconfirmedEndpoints returns the endpoints that may serve although the hosts cannot confirm it: those
-// that the probe has ejected, and the silent ones. They are sorted by ID, and eligible.
-func (s *Snapshot) unconfirmedEndpoints(tx store.ReadTx) (all []*item[*donav1.Endpoint], err error) {
+// unconfirmedPrimary lists a primary that may serve although the hosts cannot confirm it, because the probe
+// has ejected it or it is silent. The endpoint is eligible. silentMS is ConnectionRules.primary_silent_unix_ms.
+func (s *Snapshot) unconfirmedPrimary(tx store.ReadTx, id, region string) (_ []*item[*donav1.Endpoint], silentMS int64, err error) {
 	state, err := lastresort.Load(tx, s.Config.Service)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
+	}
+	at, registered := findEndpoint(s.stored, id)
+	if registered && !s.stored[at].ejected { // it has itself reported that it cannot serve
+		return nil, 0, nil
 	}
 	for _, candidate := range s.lastResortEndpoints(state.Silent) {
-		e := candidate.Endpoint
-		at, registered := findEndpoint(s.stored, e.Id)
-		if !registered || s.stored[at].ejected { // any other has itself reported that it cannot serve
-			all = append(all, &item[*donav1.Endpoint]{id: e.Id, message: e, hash: digest.EndpointItem(e)})
+		if e := candidate.Endpoint; e.Id == id && e.Region == region {
+			listed := &item[*donav1.Endpoint]{id: e.Id, message: e, hash: digest.EndpointItem(e)}
+			return []*item[*donav1.Endpoint]{listed}, max(candidate.SilentUnixMs, candidate.ConfirmedUnixMs), nil
 		}
 	}
-	return all, nil
+	return nil, 0, nil
 }
 
 // only returns a list with just the endpoint that has an ID and a region, or an empty one.
@@ -76,9 +79,7 @@ func noteSilentTCPCalls(tx store.Tx, service string, calls []*donav1.CallOutcome
 		case !called:
 		case success:
 			markServed(s, tx.Now())
-		case s.FailingSinceMs == 0:
-			s.FailingSinceMs = tx.Now().UnixMilli()
-		case !s.Endpoint.GetMtls() && tx.Now().Sub(time.UnixMilli(s.FailingSinceMs)) > silentTTL:
+		case markFailed(s, tx.Now()) > silentTTL && !s.Endpoint.GetMtls():
 			// This is no restart, and without mTLS, callers would not notice that another program has taken the address.
 			abandoned = append(abandoned, s.Endpoint.GetId())
 		}
@@ -89,6 +90,17 @@ func noteSilentTCPCalls(tx store.Tx, service string, calls []*donav1.CallOutcome
 		}
 	}
 	return dropSilent(tx, service, func(s *statev1.SilentEndpoint) bool { return slices.Contains(abandoned, s.Endpoint.GetId()) })
+}
+
+// markFailed records a failed call, and returns for how long callers have kept failing. They were idle
+// during a longer pause than maxFailureGap, so that begins a new run.
+func markFailed(s *statev1.SilentEndpoint, now time.Time) time.Duration {
+	const maxFailureGap = silentTTL / 2
+	if s.FailingSinceMs == 0 || now.Sub(time.UnixMilli(s.FailedMs)) > maxFailureGap {
+		s.FailingSinceMs = now.UnixMilli()
+	}
+	s.FailedMs = now.Truncate(time.Second).UnixMilli() // which limits the writes
+	return now.Sub(time.UnixMilli(s.FailingSinceMs))
 }
 
 // unregisteredOutcomes maps each called endpoint that is not registered to whether any call has succeeded.

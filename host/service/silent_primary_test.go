@@ -132,9 +132,13 @@ func TestOnlyAPlaintextPrimaryIsGivenUpWhenCallersKeepFailing(t *testing.T) {
 			callAfter(time.Second, false) // the database restarts
 			callAfter(50*time.Second, false)
 			callAfter(5*time.Second, true)
-			callAfter(5*time.Minute, false)
+			for range 10 { // it is idle between these
+				callAfter(5*time.Minute, false)
+			}
+			callAfter(25*time.Second, false)
+			callAfter(25*time.Second, false)
 			w.expectPrimaries("=m")
-			callAfter(61*time.Second, false)
+			callAfter(11*time.Second, false)
 			w.expectPrimaries("=" + want)
 		})
 	}

@@ -58,11 +58,10 @@ func keepPrimary(tx store.ReadTx, s *Snapshot) error {
 		s.primary.Problem = group.Problem(s.Config.Service, messages(s.stored))
 	}
 	if len(s.endpoints) == 0 {
-		unconfirmed, err := s.unconfirmedEndpoints(tx)
+		s.endpoints, rules.PrimarySilentUnixMs, err = s.unconfirmedPrimary(tx, id, region)
 		if err != nil {
 			return err
 		}
-		s.endpoints = only(unconfirmed, id, region)
 	}
 	s.Config.Endpoints = messages(s.endpoints)
 	return nil

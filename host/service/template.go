@@ -45,6 +45,9 @@ func (p *Plane) PutRolloutTemplate(tx store.Tx, service string, template *donav1
 	if err := p.noteInspectChange(tx, service, template); err != nil {
 		return err
 	}
+	if err := p.noteApprovalChange(tx, service, template); err != nil {
+		return err
+	}
 	if template == nil {
 		return tx.Delete(templateKey(service))
 	}
@@ -63,6 +66,22 @@ func (p *Plane) PutRolloutTemplate(tx store.Tx, service string, template *donav1
 		return err
 	}
 	return p.PutVariantHistory(tx, service, history)
+}
+
+// noteApprovalChange republishes the last resort if the next template, which may be nil, adds or
+// removes an approval before any traffic.
+func (p *Plane) noteApprovalChange(tx store.Tx, service string, next *donav1.StartRolloutRequest) error {
+	had, err := approvesBeforeTraffic(tx, service)
+	if err != nil || had == records.ApprovesBeforeTraffic(next) {
+		return err
+	}
+	return p.Republish(tx, service)
+}
+
+func approvesBeforeTraffic(tx store.ReadTx, service string) (bool, error) {
+	var template donav1.StartRolloutRequest
+	_, err := stored.LoadDerived(tx, templateKey(service), &template)
+	return records.ApprovesBeforeTraffic(&template), err
 }
 
 // automatic reports whether a service has automatic rollouts.

@@ -47,7 +47,7 @@ func (s *Service) useStale() {
 
 // routeBy makes a state of a snapshot current, with a guard if it has a canary.
 func (s *Service) routeBy(config *donav1.ConfigSnapshot, normal *state) {
-	normal.silent, normal.monitoring = silentIDs(config), monitoringOf(config.Weights)
+	normal.silent, normal.monitoring = silences(config), monitoringOf(config.Weights)
 	s.settings.Store(newSettings(config, normal.program))
 	s.calls.Restricted.Store(len(config.GetResidency().GetAllowedRegions()) > 0)
 	s.extensions.notify()
@@ -66,6 +66,7 @@ func (s *Service) routeBy(config *donav1.ConfigSnapshot, normal *state) {
 	}
 	s.guard.Store(guard)
 	s.current.Store(normal)
+	s.silence.follow()
 	s.noteRules(normal)
 }
 

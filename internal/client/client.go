@@ -141,6 +141,7 @@ func (c *Client) Service(serviceName string) *Service {
 	s.changed.Store(&watchStatus{})
 	s.calls.Service, s.calls.Grace, s.calls.Publish = serviceName, c.opts.StreamGrace, c.reporter.Open
 	s.calls.Unroutable = c.reporter.Unroutable
+	s.silence = silentFailures{service: s, attempts: map[silence]silentAttempts{}}
 	c.services[serviceName] = s
 	switch err := name.Service(serviceName); {
 	case err != nil:

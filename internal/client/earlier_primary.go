@@ -61,6 +61,7 @@ func withLaterPrimary(next, last *donav1.ConfigSnapshot) *donav1.ConfigSnapshot 
 		return config
 	}
 	rules.Primary, rules.Balanced = known.Primary, false
+	rules.PrimarySilentUnixMs = known.PrimarySilentUnixMs
 	config.Plan, config.LastResort = nil, nil
 	allowed := next.GetResidency().GetAllowedRegions() // includes the caller's boundary
 	config.Endpoints = slices.DeleteFunc(proto.CloneOf(last).Endpoints, func(e *donav1.Endpoint) bool {

@@ -24,8 +24,11 @@ func (s *Service) LastResorts() (all []inflight.LastResort) {
 	p := st.program
 	for i := int32(p.Endpoints()); i < int32(p.Endpoints()+p.Unlisted()); i++ {
 		if !p.Load(i).Retired() {
-			all = append(all, inflight.LastResort{Endpoint: p.Endpoint(i), Refused: func() {
-				if p.Unreachable(i, true); p.Load(i).Retired() {
+			all = append(all, inflight.LastResort{Endpoint: p.Endpoint(i), Failed: func(err error) {
+				if inflight.Refused(err) || !inflight.Exhausted(err) && s.silence.failed(p.Endpoint(i)) {
+					p.Unreachable(i, true)
+				}
+				if p.Load(i).Retired() {
 					s.tell() // so that adapters stop reconnecting
 				}
 			}})

@@ -51,6 +51,9 @@ func (p *Call) done(o decide.Outcome, route string, sample report.Sample) {
 	p.program.Observe(p.index, o.Latency, o.Success)
 	if o.Success {
 		p.load.ResetFailures()
+		if isUnlisted := int(p.index) >= p.program.Endpoints(); isUnlisted {
+			p.service.silence.connected(p.program.Endpoint(p.index))
+		}
 	} else {
 		p.service.noteFailure(p.program, p.index)
 	}
@@ -150,4 +153,6 @@ func (p *Call) Version() uint64 { return p.program.Version() }
 func (p *Call) UnderAnalysis() bool { return p.program.UnderAnalysis(p.index) }
 
 // Unreachable records that no connection to the endpoint could be made. The pick may have ended.
-func (p *Call) Unreachable(refused bool) { p.program.Unreachable(p.index, refused) }
+func (p *Call) Unreachable(refused bool) {
+	p.program.Unreachable(p.index, refused || p.service.silence.failed(p.program.Endpoint(p.index)))
+}

@@ -34,6 +34,7 @@ type Service struct {
 	sampler   Sampler
 	confirmed confirmations
 	probing   sync.Once
+	silence   silentFailures
 
 	readyOnce sync.Once
 	ready     chan struct{} // closed with the first snapshot, from anywhere
@@ -57,7 +58,7 @@ type Service struct {
 type state struct {
 	program *decide.Program
 	stale   bool
-	silent  map[string]bool // by endpoint ID
+	silent  map[string]int64 // by endpoint ID; see silence.since
 
 	monitoring monitoring
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"time"
 
 	"github.com/dodona-project/dodona/internal/client"
 	"github.com/dodona-project/dodona/internal/client/inflight"
@@ -75,6 +76,9 @@ func (c *Caller) callEndpoint(ctx context.Context, local plain, pick *client.Pic
 	defer pick.Cancel() // unless it has been reported
 	e := &pick.Endpoint
 	config, err := c.service.TLSFor(e)
+	if err == nil && pick.IsGivenUp() {
+		err = fmt.Errorf("endpoint %s was unreachable for a minute, and must register again", e.Address)
+	}
 	if err != nil {
 		c.reportUnroutable()
 		return false, err
@@ -96,6 +100,10 @@ func (c *Caller) callEndpoint(ctx context.Context, local plain, pick *client.Pic
 		err = c.service.BlameOwnSVID(err)
 		c.reportFailure(ctx, pick, call, err)
 		return false, fmt.Errorf("endpoint %s: %w", e.Address, cmp.Or(context.Cause(ctx), mtls.Explain(err, c.service.Name())))
+	}
+	if !e.MTLS {
+		c.service.ConfirmConnection(*e)
+		go c.confirmWhileSilent(ctx, *e)
 	}
 	call.Responded(true)
 	call.Established()
@@ -179,10 +187,28 @@ func (c *Caller) reportFailure(ctx context.Context, pick *client.Pick, call *inf
 		c.reportUnroutable()
 	default:
 		pick.Report(result)
+		pick.Unreachable(false) // a database refuses connections while it restarts
 	}
 }
 
 func (c *Caller) reportUnroutable() { c.service.Client().Reporter().Unroutable(c.service.Name()) }
+
+// confirmWhileSilent lasts as long as a connection. A session's outcome is reported only when it ends, so
+// the hosts would otherwise drop a silent endpoint that just one other caller cannot reach.
+func (c *Caller) confirmWhileSilent(ctx context.Context, e decide.Endpoint) {
+	for ctx.Err() == nil {
+		changed := c.service.Changed()
+		var again <-chan time.Time
+		if c.service.ConfirmConnection(e) {
+			again = time.After(client.ConfirmEvery)
+		}
+		select {
+		case <-changed:
+		case <-again:
+		case <-ctx.Done():
+		}
+	}
+}
 
 // followPrimary aborts a connection when another endpoint takes over. Otherwise a pooled session would
 // keep writing to the former primary.

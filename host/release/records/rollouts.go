@@ -35,6 +35,13 @@ func PausedByOperator(r *statev1.Rollout) bool {
 	return r.GetState() == donav1.RolloutStatus_STATE_PAUSED && !r.GetAwaitingApproval()
 }
 
+// ApprovesBeforeTraffic reports whether a rollout's settings, which may be nil, require an approval
+// before the canary gets any request. Only the first step can be at 0%.
+func ApprovesBeforeTraffic(spec *donav1.StartRolloutRequest) bool {
+	steps := spec.GetSchedule()
+	return len(steps) > 0 && steps[0].GetBasisPoints() == 0 && steps[0].GetApproval()
+}
+
 // AwaitingVerification returns the rollback or abort that stable has not confirmed yet by
 // serving requests: r, the rollout before it, or nil.
 func AwaitingVerification(r *statev1.Rollout) *statev1.Rollout {

@@ -121,7 +121,7 @@ func splitBatch(b *donav1.StatsBatch, wall time.Time) (all []*serviceItems) {
 		}
 	}
 	for _, p := range b.RoutingProblems { // likewise
-		if len(p.GetClosedEndpoints()) <= lastresort.MaxEndpoints {
+		if longestSilentList(p) <= lastresort.MaxEndpoints {
 			selectService(p.GetService())
 			s.problems = p
 		}
@@ -237,4 +237,8 @@ func validDecision(e *donav1.AuditEvent) bool {
 		limits.OptionalName(e.EndpointRegion) == nil &&
 		(e.RuleId == "" || limits.ID(e.RuleId) == nil) &&
 		limits.Text(e.RequestId, limits.RequestIDLen) == nil && uint64(e.Count) <= limits.CountPerItem
+}
+
+func longestSilentList(p *donav1.RoutingProblems) int {
+	return max(len(p.GetClosedEndpoints()), len(p.GetUnreachableEndpoints()), len(p.GetReachableEndpoints()))
 }

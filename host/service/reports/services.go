@@ -23,8 +23,8 @@ type Services interface {
 	Registration(tx store.ReadTx, service, id string, head uint64) (*statev1.PastRegistration, error)
 
 	Plan(tx store.ReadTx, service string) (*statev1.PlanState, error)
-	// DropClosed removes silent endpoints that refuse connections.
-	DropClosed(tx store.Tx, service string, ids []string) error
+	// NoteReach records which silent endpoints a caller can connect to, and may remove the others.
+	NoteReach(tx store.Tx, service string, problems *donav1.RoutingProblems) error
 
 	// StatsKeys lists the records that Exists, WriteCalls and WriteUsage read.
 	StatsKeys(service string, s *Stats) []string

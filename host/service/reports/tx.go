@@ -206,8 +206,8 @@ func (t *reportTx) countItems(r *report, s *reportedService, items *serviceItems
 	seen := s.seen(r, items, kept)
 	r.result.seen = append(r.result.seen, seen)
 	kept.caller = cmp.Or(r.by.Service, seen.Caller)
-	if closed := items.problems.GetClosedEndpoints(); len(closed) > 0 && !seen.Ignored {
-		if err := t.o.Services.DropClosed(t.tx, items.service, closed); corruption.Ignore(err) != nil {
+	if longestSilentList(items.problems) > 0 && !seen.Ignored {
+		if err := t.o.Services.NoteReach(t.tx, items.service, items.problems); corruption.Ignore(err) != nil {
 			return err
 		}
 	}

@@ -20,7 +20,7 @@ const (
 // LastResort is an endpoint that a pick may return although it is not listed.
 type LastResort struct {
 	Endpoint decide.Endpoint
-	Refused  func() // call it when the endpoint refuses a connection
+	Failed   func(error) // call it when an attempt to connect fails
 }
 
 // Refused reports whether a connection error means that nothing listens at the address.

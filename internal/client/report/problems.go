@@ -15,6 +15,9 @@ const unansweredAfter = 5 * time.Second
 // maxCertificates is how many problems of certificates a host accepts for one service.
 const maxCertificates = 20
 
+// maxSilent is how many IDs of silent endpoints a host accepts in one list.
+const maxSilent = 256
+
 // problems collects the routing problems since the last batch, by service.
 type problems struct {
 	mu        sync.Mutex
@@ -29,6 +32,23 @@ func (r *Reporter) Unroutable(service string) {
 // Closed reports the silent endpoints of a service that refuse connections.
 func (r *Reporter) Closed(service string, ids []string) {
 	r.editProblems(service, func(p *donav1.RoutingProblems) { p.ClosedEndpoints = ids })
+}
+
+// Unreachable reports a silent endpoint on which the caller has given up.
+func (r *Reporter) Unreachable(service, id string) {
+	r.editProblems(service, func(p *donav1.RoutingProblems) { p.UnreachableEndpoints = withID(p.UnreachableEndpoints, id) })
+}
+
+// Reachable reports a silent endpoint to which the caller can connect.
+func (r *Reporter) Reachable(service, id string) {
+	r.editProblems(service, func(p *donav1.RoutingProblems) { p.ReachableEndpoints = withID(p.ReachableEndpoints, id) })
+}
+
+func withID(ids []string, id string) []string {
+	if len(ids) == maxSilent || slices.Contains(ids, id) {
+		return ids
+	}
+	return append(ids, id)
 }
 
 // Certificate reports a problem with the certificate of one of a service's domains.

@@ -71,7 +71,7 @@ func (c *compiler) lastResortEndpoints(loads *plan.Loads) {
 			continue
 		}
 		if cause == silent { // a refused connection applies to this silence only
-			key = fmt.Sprintf("%s/%d", key, r.GetSilentUnixMs())
+			key = fmt.Sprintf("%s/%d", key, max(r.GetSilentUnixMs(), r.GetConfirmedUnixMs()))
 		}
 		at, listed := c.ids[key]
 		if !listed {

@@ -157,8 +157,8 @@ func (b *connections) moved(to target, c *connection, s balancer.SubConnState) {
 		c.lastError.Store(&s.ConnectionError)
 		c.failed.Store(true)
 		for _, id := range c.ids {
-			if refused := b.found.refused[id]; refused != nil && inflight.Refused(s.ConnectionError) {
-				refused()
+			if failed := b.found.failed[id]; failed != nil {
+				failed(s.ConnectionError)
 			}
 		}
 	}

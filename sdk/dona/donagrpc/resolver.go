@@ -29,9 +29,9 @@ type route struct {
 // found is what the resolver tells the balancer, as an attribute of its state.
 type found struct {
 	*route
-	endpoints []dona.Endpoint   // including the last resorts
-	refused   map[string]func() // of the last resorts, by endpoint ID
-	stale     bool              // the client is not in sync with any host
+	endpoints []dona.Endpoint        // including the last resorts
+	failed    map[string]func(error) // of the last resorts, by endpoint ID
+	stale     bool                   // the client is not in sync with any host
 }
 
 type foundKey struct{}
@@ -70,15 +70,15 @@ func (w *watcher) tell() {
 		}
 		return
 	}
-	refused := map[string]func(){}
+	connectionFailed := map[string]func(error){}
 	for _, r := range w.route.service.LastResorts() {
-		endpoints, refused[r.Endpoint.ID] = append(endpoints, r.Endpoint), r.Refused
+		endpoints, connectionFailed[r.Endpoint.ID] = append(endpoints, r.Endpoint), r.Failed
 	}
 	// The state has no addresses. Another balancer would call them without any rule, and with
 	// HTTPS_PROXY, gRPC would replace them with the proxy's.
 	state := resolver.State{
 		ServiceConfig: w.config,
-		Attributes:    attributes.New(foundKey{}, &found{w.route, endpoints, refused, w.route.service.Status().Stale}),
+		Attributes:    attributes.New(foundKey{}, &found{w.route, endpoints, connectionFailed, w.route.service.Status().Stale}),
 	}
 	// What the balancer makes of it is asked again at the next change: there is
 	// nothing to resolve anew.
