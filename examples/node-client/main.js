@@ -28,7 +28,7 @@ let batch = empty();
 // reported, and the next one begins with a full frame.
 function watch(failures, full) {
   const known = held && !full;
-  const stream = api.WatchConfig({ service, client_id: name, accept_delta: true,
+  const stream = api.WatchConfig({ service, client_id: name, accept_delta: true, supports_mtls: false,
     last_version: known ? held.version : 0, last_checksum: known ? held.checksum : Buffer.alloc(0) });
   let ended = false;
   const again = (damaged) => {

@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
+	"github.com/dodona-project/dodona/host/api/authz"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/residency/callerledger"
 	"github.com/dodona-project/dodona/host/residency/regions"
@@ -60,6 +62,15 @@ func checkSameProtocol(first, b *donav1.EndpointHeartbeat) error {
 		return refusal.Field("tcp", text)
 	}
 	return nil
+}
+
+// supportsMTLS reports whether a watcher can call the service's mTLS ports.
+func supportsMTLS(ctx context.Context, req *donav1.WatchConfigRequest) bool {
+	if req.SupportsMtls != nil {
+		return *req.SupportsMtls
+	}
+	c := authz.FromContext(ctx)
+	return strings.HasSuffix(c.SPIFFEID(), "/svc/"+c.Service())
 }
 
 // connectionWarning is empty if the store cannot be read, because the registration stands anyway.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/api/authz"
 	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -34,17 +35,17 @@ func (s *ControlPlane) authorizeQueries(ctx context.Context, req *donav1.StartRo
 	return nil
 }
 
-// authorizeProbe keeps a deployer from opening a page of a service that forbids plaintext. Its
+// authorizeProbe keeps a deployer from opening a page of a service whose ports refuse plaintext. Its
 // servers would send the response of a probe with expect_body to callers without a certificate.
 func (s *ControlPlane) authorizeProbe(ctx context.Context, req *donav1.SetServicePolicyRequest) error {
 	if !authz.FromContext(ctx).HasRole(authz.Deployer) || req.ProbeConfig.GetFields()["expect_body"] == nil {
 		return nil
 	}
 	return s.Store.View(ctx, func(tx store.ReadTx) error {
-		rules, err := s.Plane.Connections.PortRules(tx, req.Service)
-		if err != nil || rules.Plaintext != donav1.CallerList_PLAINTEXT_FORBIDDEN {
+		record, err := connections.Load(tx, req.Service)
+		if err != nil || record.Plaintext == nil || connections.PortsAcceptPlaintext(record) {
 			return err
 		}
-		return refusal.New(refusal.Denied, "expect_body in the probe of a service that forbids plaintext requires the admin role, because anyone could then read that path")
+		return refusal.New(refusal.Denied, "expect_body in the probe of a service whose mTLS ports refuse plaintext requires the admin role, because anyone could then read that path")
 	})
 }

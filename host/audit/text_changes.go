@@ -132,6 +132,9 @@ func (w *wording) policyChange() {
 
 func (w *wording) plaintextChange() {
 	w.Title = choose(w.take("allowed") == "true", "Plaintext allowed", "Plaintext forbidden")
+	if w.take("ports") == "closed" {
+		w.Title = "Plaintext refused on mTLS ports"
+	}
 }
 
 func (w *wording) namedChanges() {

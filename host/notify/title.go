@@ -30,6 +30,7 @@ var alarmTitles = map[string]string{
 	"residency":       "a caller's region needs attention",
 	IncidentSource:    "the release needs attention",
 	"session":         "too many endpoints were lost at the same time",
+	"plaintext":       "an mTLS port admits callers without a certificate",
 	"sharing":         "every service may call a TCP service",
 	"silent_primary":  "a primary has lost contact with the hosts",
 	"snapshot":        "a snapshot is incomplete",

@@ -52,6 +52,9 @@ type Snapshot struct {
 	connections *statev1.Connections
 	listed      []*item[*donav1.Endpoint] // the endpoints before a TCP service's are reduced to the primary
 	primary     *donav1.Primary           // of a TCP service's view; nil if no caller gets the view
+
+	plaintext   *Snapshot // the view for callers without mTLS; nil if they get this snapshot
+	isPlaintext bool      // this is such a view
 }
 
 // Build makes the snapshot of a service from what the store holds at one
@@ -121,6 +124,9 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 
 // finish adds the last resort, or selects the primary of a TCP service, and then the checksum.
 func (p *Plane) finish(tx store.ReadTx, s *Snapshot) error {
+	if err := p.addPlaintextView(tx, s); err != nil { // before the weights change
+		return err
+	}
 	route := p.addLastResort
 	if s.connections.GetTcp() != nil {
 		route = keepPrimary
@@ -342,6 +348,7 @@ func (s source) Build(tx store.ReadTx, service string, previous *snapshot.Built)
 			built.Views[boundary] = view.built()
 		}
 	}
+	publishPlaintextViews(built, next)
 	addPublicViews(built)
 	return built, nil
 }

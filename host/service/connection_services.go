@@ -31,12 +31,6 @@ func (s connectionServices) Weights(tx store.ReadTx, service string) ([]*donav1.
 	return weights.Weights, previewTarget(weights) != nil, nil
 }
 
-func (connectionServices) HasServed(tx store.ReadTx, service string) (bool, error) {
-	var head statev1.ServiceHead
-	_, err := stored.LoadDerived(tx, headKey(service), &head)
-	return hasServed(&head), err
-}
-
 func (connectionServices) Endpoint(tx store.ReadTx, service, id string) (*statev1.EndpointState, error) {
 	var e statev1.EndpointState
 	version, err := stored.Load(tx, endpointKey(service, id), &e)
@@ -75,7 +69,7 @@ func (s connectionServices) PlaintextInUse(tx store.ReadTx, service string) ([]s
 func FetchPortRules(tx store.ReadTx, services []string) error {
 	var keys []string
 	for _, service := range services {
-		keys = append(keys, connections.Key(service), headKey(service), policyKey(service))
+		keys = append(keys, connections.Key(service), policyKey(service))
 	}
 	_, err := tx.GetMany(keys...)
 	return err

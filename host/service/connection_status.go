@@ -21,7 +21,8 @@ func (s *Snapshot) AddConnectionStatus(tx store.ReadTx, reply *donav1.StatusRepl
 		PlaintextAccepted: !connections.ForbidsPlaintext(record), Tcp: record.Tcp != nil, Primaries: s.primaries(), ExposedAddresses: map[string]string{},
 	}
 	reply.Connections, reply.Config.Endpoints = status, messages(s.listed)
-	if record.Plaintext != nil {
+	status.PortsAcceptPlaintext = connections.PortsAcceptPlaintext(record) && !status.Tcp
+	if record.Plaintext != nil && !connections.ClosesPorts(record) {
 		reply.Policy.Plaintext = &status.PlaintextAccepted
 	}
 	for _, e := range s.stored {

@@ -171,7 +171,7 @@ func permitted(c *donav1.ConfigSnapshot, e *donav1.Endpoint) bool {
 
 func (s *Snapshot) lastResortEndpoints(silent []*statev1.SilentEndpoint) (all []*donav1.LastResortEndpoint) {
 	add := func(e *donav1.Endpoint, cause donav1.LastResortEndpoint_Cause, silence *statev1.SilentEndpoint) {
-		usable := e.GetId() != "" && !s.closed && !s.lacksMTLS(e)
+		usable := e.GetId() != "" && !s.closed && !s.unreachable(e)
 		if usable && permitted(s.Config, e) && !s.regions.Excludes(e) {
 			e = proto.CloneOf(e)
 			e.LbWeight = lastResortWeight

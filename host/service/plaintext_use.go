@@ -22,6 +22,11 @@ func (s *Snapshot) lacksMTLS(e *donav1.Endpoint) bool {
 	return connections.ForbidsPlaintext(s.connections) && !e.GetMtls()
 }
 
+// unreachable reports whether the plaintext rule keeps the callers of this view from an endpoint.
+func (s *Snapshot) unreachable(e *donav1.Endpoint) bool {
+	return s.lacksMTLS(e) || s.isPlaintext && e.GetMtls()
+}
+
 // plaintextInUse lists the endpoints without mTLS that have traffic in one view, or get it back
 // when they are healthy again.
 func (s *Snapshot) plaintextInUse() (ids []string) {

@@ -42,6 +42,8 @@ type Client struct {
 
 	isWorkload atomic.Pointer[bool] // nil until hasWorkloadIdentity has seen an SVID
 
+	advertisesMTLS atomic.Bool // it has registered an endpoint with mTLS
+
 	stopped atomic.Bool // picks fail, because the client was closed while there were boundaries
 	closing []*Service  // the services when Close began
 
@@ -139,6 +141,7 @@ func (c *Client) Service(serviceName string) *Service {
 	}
 	s = &Service{client: c, name: serviceName, ready: make(chan struct{}), save: make(chan struct{}, 1)}
 	s.changed.Store(&watchStatus{})
+	s.withoutMTLS, s.forgoMTLS = context.WithCancel(context.Background())
 	s.calls.Service, s.calls.Grace, s.calls.Publish = serviceName, c.opts.StreamGrace, c.reporter.Open
 	s.calls.Unroutable = c.reporter.Unroutable
 	s.silence = silentFailures{service: s, attempts: map[silence]silentAttempts{}}

@@ -67,6 +67,14 @@ func (s *Service) TLSFor(e *decide.Endpoint) (*tls.Config, error) {
 	return s.MTLSConfig(), nil
 }
 
+// ForgoMTLS tells the hosts that one of the service's transports cannot use mTLS. The client then stays
+// on the endpoints without it.
+func (s *Service) ForgoMTLS() { s.forgoMTLS() }
+
+func (s *Service) supportsMTLS() bool {
+	return s.withoutMTLS.Err() == nil && (s.client.hasWorkloadIdentity() || s.client.opts.UsesMTLSTo(s.name))
+}
+
 // MTLSChoice is how the settings of one transport affect its use of mTLS.
 type MTLSChoice struct {
 	Always   bool   // also for the endpoints that do not advertise it

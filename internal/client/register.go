@@ -70,6 +70,9 @@ func (c *Client) Register(ctx context.Context, e OwnEndpoint) (*Registration, er
 	}
 	e.Labels = maps.Clone(e.Labels)
 	c.noteRegistered(e.Address)
+	if e.MTLS {
+		c.advertisesMTLS.Store(true)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {

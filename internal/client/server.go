@@ -54,7 +54,7 @@ func (c *Client) NewServer(config mtls.ServerConfig) (*mtls.Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("serve mTLS: %w", err)
 	}
-	return &mtls.Server{ServerConfig: config, Gate: gate}, nil
+	return &mtls.Server{ServerConfig: config, Gate: gate, Advertised: &c.advertisesMTLS}, nil
 }
 
 // recentCallers returns those that the client's servers have admitted without mTLS, and those that

@@ -36,6 +36,9 @@ type Service struct {
 	probing   sync.Once
 	silence   silentFailures
 
+	withoutMTLS context.Context // done once a transport cannot use mTLS
+	forgoMTLS   context.CancelFunc
+
 	readyOnce sync.Once
 	ready     chan struct{} // closed with the first snapshot, from anywhere
 

@@ -12,7 +12,8 @@ import (
 // workloads with which the service is shared, over mTLS.
 type ServerConfig struct {
 	// AllowPlaintext also admits every caller that presents no certificate, and logs its address.
-	// Set it until all callers use mTLS. It has no effect once the service forbids plaintext.
+	// If the client has registered an endpoint with [OwnEndpoint.MTLS], it applies only while an admin
+	// has allowed plaintext for the service. It has no effect once the service forbids plaintext.
 	AllowPlaintext bool
 	// HealthPaths are served to anyone, because health checks have no identity. Each is an exact
 	// path for GET and HEAD requests, or the full name of a method for donagrpc.NewServer. That

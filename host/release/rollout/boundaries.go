@@ -3,6 +3,7 @@ package rollout
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/units"
@@ -30,11 +31,15 @@ func (s State) describeLacking(e Evidence) string {
 }
 
 // boundaryCheck reports whether the next transition is due, and waits for the canary to run in a boundary.
+// Callers without mTLS hold it in the same way.
 func (s State) boundaryCheck(e Evidence) (c Check, waits bool) {
 	due := s.deferred == 0 && (!s.inStep() || s.timeLeft() == 0)
-	incomplete := len(e.fleet.WithoutCanary) > 0 && e.Endpoints > 0
+	incomplete := len(e.fleet.WithoutCanary)+len(e.fleet.WithoutMTLS) > 0 && e.Endpoints > 0
 	if !due || !incomplete || !s.nextTakesAll() {
 		return c, false
+	}
+	if len(e.fleet.WithoutCanary) == 0 {
+		return s.mtlsCheck(e), true
 	}
 	awaited := "the step to 100%"
 	if s.inStep() && s.last() {
@@ -42,6 +47,19 @@ func (s State) boundaryCheck(e Evidence) (c Check, waits bool) {
 	}
 	c = Check{Name: verdict.BoundariesName, Provider: verdict.Provider, Bound: "an endpoint in each boundary that the service runs in"}
 	return c.with(Missing, "%s, so %s waits%s", s.describeLacking(e), awaited, e.fleet.StartupNote()), true
+}
+
+// mtlsCheck names the callers that would lose their endpoints if the canary took all traffic.
+func (s State) mtlsCheck(e Evidence) Check {
+	const listed = 5
+	callers := e.fleet.WithoutMTLS
+	names := strings.Join(callers[:min(len(callers), listed)], ", ")
+	if len(callers) > listed {
+		names += fmt.Sprintf(" and %d more", len(callers)-listed)
+	}
+	c := Check{Name: verdict.MTLSName, Provider: verdict.Provider, Bound: "no connected caller without mTLS"}
+	return c.with(Missing, "%s requires mTLS, which %s cannot use; give each an identity, stop it, or have an admin run dona policy set %s --plaintext=true",
+		s.Plan.Canary, names, s.Plan.spec.GetService())
 }
 
 // awaitsBoundaries reports whether the next transition has to wait. If so, the progress deadline may

@@ -92,6 +92,10 @@ func (d *Decision) promote(s State, e Evidence, now time.Time, reason string) {
 		d.Refused = s.describeLacking(e) + ": start it there first"
 		return
 	}
+	if takesAll && len(e.fleet.WithoutMTLS) > 0 {
+		d.Refused = s.mtlsCheck(e).Detail
+		return
+	}
 	d.Missing = missing(d.Checks, e)
 	d.Verified = s.inStep() && s.timeLeft() == 0 && s.measuredToEnd(e.Results) && len(d.Missing) == 0
 	switch {

@@ -91,6 +91,8 @@ func checkLabel(c *donav1.AnalysisResult) string {
 		return "Rehearsal"
 	case verdict.BoundariesName:
 		return "Boundaries"
+	case verdict.MTLSName:
+		return "mTLS"
 	case verdict.GateName:
 		return "Error rate"
 	}

@@ -99,6 +99,10 @@ func (m *Manager) LoadFleet(tx store.ReadTx, service string, r *statev1.Rollout,
 		return slices.Contains(stableRegions, region) || !slices.Contains(r.GetStableRegions(), region)
 	})
 	f.AddCrashes(log, p, r, tx.Now())
+	f.WithoutMTLS, err = m.callersWithoutMTLS(tx, service, r)
+	if err != nil {
+		return f, err
+	}
 	err = m.addBoundaries(tx, service, r, &f)
 	return f, err
 }

@@ -22,6 +22,7 @@ const (
 
 	GateName         = "built-in gate"
 	BoundariesName   = "boundaries"
+	MTLSName         = "mtls"
 	uncomparedName   = "built-in uncompared calls"
 	latencyName      = "built-in latency"
 	latencyRatioName = "built-in latency ratio"

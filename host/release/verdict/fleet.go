@@ -59,6 +59,8 @@ type Fleet struct {
 	OnlyCanary          []string // the boundaries that a rollback would empty
 	SharesRegion        bool     // a region has eligible endpoints of both variants
 
+	WithoutMTLS []string // the connected callers that can use only stable, because the canary requires mTLS
+
 	Update *donav1.SyncVariantsRequest // nil unless a controller runs the canary
 	// InheritedWait means that evidence_wait is the limit that a controller's service gets by
 	// default, and not the user's request to wait.

@@ -71,6 +71,7 @@ type Client struct {
 	Service      string // its own; empty = unknown
 	Listener     string // its listener ID, qualified like Name; empty = it replaces no other client
 	SendsAccount bool
+	WithoutMTLS  bool // it cannot call the service of this watch over mTLS
 	// SilentSince is called when a watch ends. It returns when the client was last heard if its
 	// connection has failed, and otherwise zero. Optional.
 	SilentSince func() time.Time
@@ -148,6 +149,7 @@ type watch struct {
 	stored  uint64 // the version in its record
 
 	primaryEpoch uint64 // the latest that it has confirmed
+	withoutMTLS  bool
 }
 
 // New returns a Tracker, which writes nothing until Run.
@@ -177,6 +179,7 @@ func (t *Tracker) Join(c Client, service string, version uint64) (leave func(clo
 	known.joined = cmp.Or(known.joined, known.heard)
 	w := known.watches[service]
 	w.streams++
+	w.withoutMTLS = c.WithoutMTLS
 	w.version = oldest(w.version, version)
 	known.watches[service] = w
 	t.markChanged(key)

@@ -1,10 +1,36 @@
 package callerledger
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/dodona-project/dodona/host/store"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
+
+// ListWithoutMTLS describes the connected callers of a service that cannot use mTLS, sorted. It reads
+// the record of every connected client.
+func ListWithoutMTLS(tx store.ReadTx, service string) (callers []string, err error) {
+	entries, err := tx.Scan(connectedIndex, 0, 0, 0)
+	if err != nil {
+		return nil, err
+	}
+	if err := store.Fetch(tx, entries, clientKey); err != nil {
+		return nil, err
+	}
+	lacks := func(s *statev1.PresenceSession) bool { return slices.Contains(s.WithoutMtls, service) }
+	for _, e := range entries {
+		record, err := load(tx, e.Member)
+		if err != nil {
+			return nil, err
+		}
+		if slices.ContainsFunc(record.GetSessions(), lacks) {
+			callers = append(callers, cmp.Or(record.Service, "a caller")+" at "+cmp.Or(record.Address, "an unknown address"))
+		}
+	}
+	slices.Sort(callers)
+	return slices.Compact(callers), nil
+}
 
 // ListWatching returns the services of the callers that watch a service or have done so, for as long
 // as the ledger keeps them. It has "" for a connected or missing caller without a name, and may

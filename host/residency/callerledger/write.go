@@ -148,7 +148,9 @@ func (w *writer) writeClient(u update) error {
 	record := &statev1.Presence{Service: u.Service, Region: u.Region, Address: u.address(), Ingress: u.Kind == Ingress, Sessions: otherSessions(old, w.process)}
 	ended := func(service string) bool { return u.watches[service].streams == 0 }
 	if services := slices.DeleteFunc(slices.Sorted(maps.Keys(u.watches)), ended); len(services) > 0 {
-		record.Sessions = append(record.Sessions, &statev1.PresenceSession{Process: w.process, Services: services})
+		session := &statev1.PresenceSession{Process: w.process, Services: services}
+		session.WithoutMtls = slices.DeleteFunc(slices.Clone(services), func(service string) bool { return !u.watches[service].withoutMTLS })
+		record.Sessions = append(record.Sessions, session)
 	}
 	if err := w.savePresence(member, record); err != nil || record.Ingress {
 		return err

@@ -20,8 +20,6 @@ type Services interface {
 	List(tx store.ReadTx) ([]string, error)
 	Policy(tx store.ReadTx, service string) (*donav1.ServicePolicy, error)
 	Weights(tx store.ReadTx, service string) (_ []*donav1.VariantWeight, inRollout bool, _ error)
-	// HasServed reports whether a service has ever had an eligible endpoint.
-	HasServed(tx store.ReadTx, service string) (bool, error)
 	// Endpoint returns nil if there is none with that ID.
 	Endpoint(tx store.ReadTx, service, id string) (*statev1.EndpointState, error)
 	// Endpoints are sorted by ID, and must not be modified.

@@ -24,11 +24,14 @@ func ForbidsPlaintext(record *statev1.Connections) bool {
 	return record.GetPlaintext().GetState() == plaintextForbidden
 }
 
-func plaintextRule(allowed, byAdmin bool) *statev1.PlaintextRule {
-	if allowed {
-		return &statev1.PlaintextRule{State: plaintextAllowed, ByAdmin: byAdmin}
-	}
-	return &statev1.PlaintextRule{State: plaintextForbidden, ByAdmin: byAdmin}
+// PortsAcceptPlaintext reports whether a service's mTLS ports admit callers without a certificate.
+func PortsAcceptPlaintext(record *statev1.Connections) bool {
+	return record.GetPlaintext().GetState() == plaintextAllowed && !ClosesPorts(record)
+}
+
+// ClosesPorts reports whether a service's mTLS ports refuse plaintext, while its other endpoints may serve it.
+func ClosesPorts(record *statev1.Connections) bool {
+	return record.GetPlaintext().GetPorts() == statev1.PlaintextRule_PORTS_CLOSED && !record.Plaintext.ByAdmin
 }
 
 // PlaintextSetting returns whether an admin has allowed or forbidden plaintext, or nil if none has.
@@ -42,16 +45,19 @@ func PlaintextSetting(tx store.ReadTx, service string) (*bool, error) {
 
 // decidePlaintext sets the rule when a service's first endpoint with mTLS becomes eligible.
 func (c Editor) decidePlaintext(record *statev1.Connections, served bool) error {
-	reason := "its first endpoint has mTLS"
 	if served {
-		reason = "it has served plaintext"
+		rule := &statev1.PlaintextRule{State: plaintextAllowed, Ports: statev1.PlaintextRule_PORTS_CLOSED}
+		return c.putPlaintext(record, rule, c.manager.host, "it is moving to mTLS")
 	}
-	return c.putPlaintext(record, plaintextRule(served, false), c.manager.host, reason)
+	return c.putPlaintext(record, &statev1.PlaintextRule{State: plaintextForbidden}, c.manager.host, "its first endpoint has mTLS")
 }
 
 func (c Editor) setPlaintext(actor string, allowed bool) error {
 	record, err := c.loadOrReplace()
-	rule := plaintextRule(allowed, true)
+	rule := &statev1.PlaintextRule{State: plaintextForbidden, ByAdmin: true}
+	if allowed {
+		rule.State = plaintextAllowed
+	}
 	if err != nil || proto.Equal(record.Plaintext, rule) {
 		return err
 	}
@@ -73,7 +79,34 @@ func (c Editor) putPlaintext(record *statev1.Connections, rule *statev1.Plaintex
 		return err
 	}
 	detail := map[string]string{"allowed": strconv.FormatBool(!forbidden), "reason": reason}
+	if ClosesPorts(record) {
+		detail["ports"] = "closed"
+	}
 	return c.manager.audit.Append(c.tx, c.service, audit.Entry{Kind: "plaintext.set", Actor: actor, Detail: detail})
+}
+
+// AwaitsReview reports whether the previous release has opened a service's mTLS ports without an admin.
+func AwaitsReview(record *statev1.Connections) bool {
+	rule := record.GetPlaintext()
+	return rule.GetState() == plaintextAllowed && !rule.ByAdmin && rule.Ports == statev1.PlaintextRule_PORTS_UNSPECIFIED
+}
+
+// ReviewPorts closes such ports, unless they have had a plaintext caller in the last day.
+func (c Editor) ReviewPorts() error {
+	record, err := c.load()
+	if err != nil || !AwaitsReview(record) {
+		return err
+	}
+	callers, err := loadPlaintextCallers(c.tx, c.service)
+	if err != nil {
+		return err
+	}
+	rule, reason := proto.CloneOf(record.Plaintext), "upgrade: it had no plaintext caller in the last day"
+	rule.Ports = statev1.PlaintextRule_PORTS_CLOSED
+	if len(callers.SeenMs) > 0 {
+		rule.Ports, reason = statev1.PlaintextRule_PORTS_KEPT, "upgrade: it had a plaintext caller in the last day"
+	}
+	return c.putPlaintext(record, rule, c.manager.host, reason)
 }
 
 // markEndpoints copies the rule into the endpoints' records, for the head's counts, by which rollouts

@@ -24,21 +24,20 @@ type PortRules struct {
 // of [Key] for their servers. Its value means nothing.
 func ProbeNoticeKey(service string) string { return "shared/" + service + "/probe" }
 
-// PortRules also works for a service that does not exist. A corrupt head or policy opens nothing.
+// PortRules also works for a service that does not exist. A corrupt policy opens nothing.
 func (m *Manager) PortRules(tx store.ReadTx, service string) (PortRules, error) {
 	var policy statev1.Policy
 	record, err := Load(tx, service)
-	served, headErr := m.services.HasServed(tx, service)
 	_, policyErr := stored.LoadDerived(tx, regions.PolicyKey(service), &policy)
 	rules := PortRules{Plaintext: record.Plaintext.GetState(), TCP: tcpRoles(record)}
-	// Its first endpoint with mTLS must know this before it registers, which is when it is stored.
-	if record.Plaintext == nil && served {
-		rules.Plaintext = plaintextAllowed
+	// A Go server that is registered without mTLS gets this list too. It would refuse its callers if plaintext were forbidden.
+	if ClosesPorts(record) {
+		rules.Plaintext = donav1.CallerList_PLAINTEXT_UNSPECIFIED
 	}
 	if record.Tcp == nil {
 		rules.HealthRequests = healthRequests(policy.Policy)
 	}
-	return rules, cmp.Or(err, headErr, policyErr)
+	return rules, cmp.Or(err, policyErr)
 }
 
 // healthRequests returns what a built-in probe sends to an endpoint's registered port.

@@ -107,6 +107,8 @@ func describeConnections(service string, rule *rules.Rule) string {
 	switch {
 	case ForbidsPlaintext(&record):
 		return service + " forbids plaintext"
+	case ClosesPorts(&record):
+		return "the mTLS ports of " + service + " refuse plaintext"
 	case rule.Name == plaintextRuleName:
 		return service + " does not forbid plaintext"
 	case len(record.Tcp.GetPrimaries()) == 0:

@@ -41,6 +41,7 @@ func Loops(o Options) []loop.Loop {
 		loop.New("crossings", o.followCrossings),
 		loop.New("exposures", o.auditExposures),
 		loop.New("sharing upgrade", o.upgradeSharing),
+		loop.New("plaintext upgrade", o.upgradePlaintext),
 		loop.New("primary alarms", o.watchPrimaries),
 		loop.New("collector", o.removeInactive),
 	}

@@ -15,7 +15,8 @@ import (
 type serviceTransport struct {
 	http.RoundTripper // for the endpoints that are not called over mTLS
 
-	choice client.MTLSChoice
+	service *client.Service
+	choice  client.MTLSChoice
 	// Both are nil if the caller cannot use mTLS. Services do not share them, because a connection
 	// is verified for one service only.
 	advertised, unadvertised http.RoundTripper // by Endpoint.MTLS
@@ -23,7 +24,7 @@ type serviceTransport struct {
 
 // newServiceTransport returns one that cannot use mTLS yet.
 func newServiceTransport(s *client.Service, ordinary http.RoundTripper) *serviceTransport {
-	return &serviceTransport{RoundTripper: ordinary, choice: client.MTLSChoice{Always: s.Client().Options().UsesMTLSTo(s.Name())}}
+	return &serviceTransport{RoundTripper: ordinary, service: s, choice: client.MTLSChoice{Always: s.Client().Options().UsesMTLSTo(s.Name())}}
 }
 
 // secureHTTP1 uses the pools of newPool for mTLS. An idleTimeout of 0 disables reuse.
@@ -48,6 +49,7 @@ func (t *serviceTransport) secureSupplied(base http.RoundTripper, config *tls.Co
 	switch {
 	case !ok:
 		t.choice.Obstacle = fmt.Sprintf("%s is not an *http.Transport; %s", setting, fix)
+		t.service.ForgoMTLS()
 	case config != nil:
 		t.advertised = supplied(withTLS(standard, config))
 		t.unadvertised = t.advertised

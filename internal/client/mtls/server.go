@@ -5,6 +5,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/dodona-project/dodona/internal/protocol"
 	"github.com/dodona-project/dodona/internal/spec/name"
@@ -40,6 +41,9 @@ type Server struct {
 
 	// FollowsService admits plaintext while the hosts say that the service accepts it.
 	FollowsService bool
+	// Advertised is set once the server is registered with mTLS. AllowPlaintext then follows the service
+	// too. Otherwise callers with an identity send it plaintext. Optional.
+	Advertised *atomic.Bool
 }
 
 // An Origin is the other end of a call's connection.
@@ -85,7 +89,7 @@ func (s *Server) Admit(call Call) (Admission, error) {
 }
 
 func (s *Server) admitAnonymous(call Call) error {
-	if s.FollowsService {
+	if s.FollowsService || s.AllowPlaintext && s.isAdvertised() {
 		s.Gate.awaitStartup()
 	}
 	if !call.IsHealthCheck && call.Conn != nil && s.admitsPlaintext() {
@@ -107,9 +111,11 @@ func (s *Server) admitsPlaintext() bool {
 	case donav1.CallerList_PLAINTEXT_ALLOWED:
 		return s.AllowPlaintext || s.FollowsService
 	default:
-		return s.AllowPlaintext
+		return s.AllowPlaintext && !s.isAdvertised()
 	}
 }
+
+func (s *Server) isAdvertised() bool { return s.Advertised != nil && s.Advertised.Load() }
 
 func (s *Server) admission(call Call) Admission {
 	admission := Admission{Caller: s.Gate.nameOf(call.Peer)}

@@ -29,7 +29,9 @@ func connectionPolicy(reply *donav1.StatusReply, line func(name, value string) s
 	case reply.GetConnections().GetTcp(): // its mTLS ports never accept it
 		return append(out, line("plaintext", "endpoints without mTLS may serve; to require mTLS: "+command))
 	case decided:
-		return append(out, line("plaintext", "accepted; to forbid it: "+command))
+		return append(out, line("plaintext", "accepted from anyone, also on mTLS ports; to forbid it: "+command))
+	case reply.GetConnections().GetPlaintextAccepted():
+		return append(out, line("plaintext", "refused on mTLS ports, but endpoints without mTLS may serve; to require mTLS: "+command))
 	}
 	return out
 }
@@ -40,6 +42,9 @@ func (s Style) plaintextCallers(connections *donav1.ConnectionStatus) []string {
 		return nil
 	}
 	callers := connections.GetPlaintextCallers()
+	if len(callers) == 0 && !connections.GetPortsAcceptPlaintext() {
+		return nil
+	}
 	if len(callers) == 0 {
 		return []string{"no endpoint with mTLS has reported a plaintext caller in the last day"}
 	}

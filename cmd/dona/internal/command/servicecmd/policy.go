@@ -108,7 +108,7 @@ switch still applies, and the command names the callers and exits 5.`,
 	fl.StringVar(&f.rule, "rule-id", "", "name of the residency rule, for the audit log; requires --region; an empty value removes it")
 	fl.BoolVar(&f.clear, "clear-residency", false, "allow every region")
 	fl.BoolVar(&f.crossBoundary, "cross-boundary", false, "let callers inside a boundary use this service's endpoints outside it; audited, and requires the admin role")
-	fl.BoolVar(&f.plaintext, "plaintext", false, "accept callers without mTLS; --plaintext=false also keeps all traffic from endpoints without it; audited, and requires the admin role")
+	fl.BoolVar(&f.plaintext, "plaintext", false, "let the mTLS ports accept callers without mTLS, whom no sharing rule restricts; --plaintext=false also keeps all traffic from endpoints without it; audited, and requires the admin role")
 	fl.StringVar(&f.primary, "primary", "", "ID of the endpoint of a TCP service that gets the connections, from the callers in its boundary; audited")
 	fl.StringVar(&f.primaryFor, "primary-for", "", "with --primary: switch only the callers in this region's boundary or, if it has none, those outside every boundary, which may then use an endpoint inside one")
 	fl.BoolVar(&f.primaryByProbe, "primary-by-probe", false, "follow the database's own failover: each boundary's primary is the one endpoint that passes the service's probe; audited, and requires the admin role")
