@@ -104,7 +104,7 @@ func expectRefusal(tb testing.TB, err error, kind refusal.Kind, part string) {
 }
 
 func TestFirstEndpointWithMTLSDecidesPlaintext(t *testing.T) {
-	const allowed, forbidden = donav1.CallerList_PLAINTEXT_ALLOWED, donav1.CallerList_PLAINTEXT_FORBIDDEN
+	const closed, forbidden = donav1.CallerList_PLAINTEXT_UNSPECIFIED, donav1.CallerList_PLAINTEXT_FORBIDDEN
 	stopped := func(traits string) func(*world) {
 		return func(w *world) {
 			w.register(instance("old", "v0", traits))
@@ -124,17 +124,17 @@ func TestFirstEndpointWithMTLSDecidesPlaintext(t *testing.T) {
 		}, "mtls", forbidden},
 		{"after a start that never finished", stopped("starting"), "mtls", forbidden},
 		{"after a crash at startup", stopped("crashed"), "mtls", forbidden},
-		{"serves plaintext", func(w *world) { w.register(instance("old", "v0", "")) }, "mtls", allowed},
-		{"has served plaintext", stopped(""), "mtls", allowed},
+		{"serves plaintext", func(w *world) { w.register(instance("old", "v0", "")) }, "mtls", closed},
+		{"has served plaintext", stopped(""), "mtls", closed},
 		{"stored by an earlier release", func(w *world) {
 			w.update(func(tx store.Tx) error {
 				return store.Save(tx, "svc/web/head", &statev1.ServiceHead{Service: "web", LastEndpointMs: tx.Now().UnixMilli()})
 			})
-		}, "mtls", allowed},
+		}, "mtls", closed},
 		{"mTLS crashed at startup, and plaintext served", func(w *world) {
 			stopped("mtls crashed")(w)
 			stopped("")(w)
-		}, "mtls", allowed},
+		}, "mtls", closed},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			w := newWorld(t)
@@ -151,10 +151,10 @@ func TestFirstEndpointWithMTLSDecidesPlaintext(t *testing.T) {
 	}
 }
 
-func TestServerLearnsOfPlaintextBeforeItRegisters(t *testing.T) {
+func TestPortRefusesPlaintextBeforeItRegisters(t *testing.T) {
 	w := newWorld(t)
 	w.register(instance("old", "v1", ""))
-	if got := w.portRules().Plaintext; got != donav1.CallerList_PLAINTEXT_ALLOWED {
+	if got := w.portRules().Plaintext; got != donav1.CallerList_PLAINTEXT_UNSPECIFIED {
 		t.Errorf("got %v", got)
 	}
 }

@@ -116,6 +116,7 @@ func (c *dbCaller) call() error { return expectResponse(c.address, c.primary) }
 func (d *deployment) storePlaintextRules() (check func()) {
 	d.enrollPlaintextServices()
 	d.dona("policy set ledger --plaintext=true")
+	checkUnused := d.storeUnusedPlaintext()
 	d.dona("policy set vault --plaintext=false")
 	d.serveWithMTLS(released, "cards")
 
@@ -134,6 +135,28 @@ func (d *deployment) storePlaintextRules() (check func()) {
 			d.t.Error("stock has lost its plaintext caller")
 		}
 		d.checkPlaintextRules()
+		checkUnused()
+		d.acceptsPlaintext(current, "stock") // the same review has kept its ports open
+	}
+}
+
+// storeUnusedPlaintext leaves a service that has moved to mTLS, and has had no plaintext caller since.
+// The returned function checks that its port, which is of the previous release, refuses one.
+func (d *deployment) storeUnusedPlaintext() (check func()) {
+	d.enroll("--service moved", "moved")
+	old := d.register(released, "moved", "--variant", "v1", "--address", d.respondWith("moved"))
+	d.awaitEndpoints("moved", 1)
+	_, address := d.serveWithMTLS(released, "moved")
+	old.Stop(patience)
+
+	return func() {
+		systest.UntilWithin(d.t, patience, "the review of moved", func() bool {
+			return !query(d, &donav1.StatusReply{}, "status moved").GetConnections().GetPortsAcceptPlaintext()
+		})
+		systest.UntilWithin(d.t, patience, "a refusal of plaintext", func() bool {
+			resp, err := http.Get("http://" + address)
+			return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusForbidden
+		})
 	}
 }
 
@@ -150,15 +173,21 @@ func (d *deployment) hasPlaintextCaller() bool {
 func (d *deployment) plaintextRules() map[string]proto.Message {
 	records := map[string]proto.Message{}
 	for _, service := range slices.Concat(acceptPlaintext, forbidPlaintext) {
-		records["plaintext rule of "+service] = query(d, &donav1.StatusReply{}, "status "+service).GetPolicy()
+		status := query(d, &donav1.StatusReply{}, "status "+service)
+		if service == "stock" { // the upgrade closes its mTLS ports if its saved caller is a day old
+			status.Policy.Plaintext = new(status.GetConnections().GetPlaintextAccepted())
+		}
+		records["plaintext rule of "+service] = status.GetPolicy()
 	}
 	return records
 }
 
 // checkPlaintextRules registers the endpoints that would give a new service the opposite rule.
 func (d *deployment) checkPlaintextRules() {
-	for _, service := range acceptPlaintext {
-		d.acceptsPlaintext(current, service)
+	d.acceptsPlaintext(current, "ledger")
+	d.serveWithMTLS(current, "stock")
+	if !query(d, &donav1.StatusReply{}, "status stock").GetConnections().GetPlaintextAccepted() {
+		d.t.Error("stock forbids plaintext")
 	}
 	for _, service := range forbidPlaintext {
 		d.register(current, service, "--id", "plain", "--variant", "v1", "--address", d.respondWith(service))

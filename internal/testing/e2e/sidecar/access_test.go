@@ -103,6 +103,7 @@ func TestForbiddingPlaintextEndsItsConnections(t *testing.T) {
 	s := newSystem(t)
 	_, app := s.serveHTTP(websocket.Handler(func(conn *websocket.Conn) { _, _ = io.Copy(conn, conn) }).ServeHTTP)
 	s.start("register", "pay", "--variant v1 --address %s", app).Stop(systest.Patience)
+	s.dona("policy set pay --plaintext=true")
 	_, address := s.secure("pay", "", app)
 	config, err := websocket.NewConfig("ws://"+address, "http://"+address)
 	s.Must(err)
