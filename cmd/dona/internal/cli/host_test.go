@@ -33,6 +33,8 @@ func TestStoreAgainstTheHost(t *testing.T) { runHostScripts(t, "testdata/store")
 // Regions apply to every service, so their script needs its own host too.
 func TestRegionsAgainstTheHost(t *testing.T) { runHostScripts(t, "testdata/regions") }
 
+func TestRegionNamesAgainstTheHost(t *testing.T) { runHostScripts(t, "testdata/region-names") }
+
 func runHostScripts(t *testing.T, dir string) {
 	systest.Long(t)
 	s := systest.New(t, systest.Programs(t))
