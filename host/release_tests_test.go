@@ -235,6 +235,9 @@ func TestReleaseTestsStopACanaryUntilAccepted(t *testing.T) {
 	if err != nil || len(st.Differences) != 200-67-1 {
 		t.Errorf("a suite and a test leave %d differences: %v", len(st.GetDifferences()), err)
 	}
+	if got := st.GetTests().GetAccepted(); len(got) != 34+1 || got[1] != "Articles, part 1 > case 1" {
+		t.Errorf("of the first 100 tests, these are accepted: %q", got)
+	}
 	_, err = h.control(accept)
 	check(t, err)
 	h.startRollout()
@@ -247,6 +250,30 @@ func TestReleaseTestsStopACanaryUntilAccepted(t *testing.T) {
 	log := string(audited.ReportJson)
 	if !strings.Contains(log, "tests.start") || strings.Contains(log+r.log.String(), "favorites") {
 		t.Error("the audit log lacks the run, or a log has the message")
+	}
+}
+
+// An instance of the previous release makes no second round for a test that did not run on stable.
+func TestReleaseTestsAreEvaluatedByTheRunsThatWereMade(t *testing.T) {
+	t.Parallel()
+	const absent, passed, failed = donav1.TestCase_OUTCOME_UNSPECIFIED, donav1.TestCase_OUTCOME_PASSED, donav1.TestCase_OUTCOME_FAILED
+	results := &donav1.TestResults{Runs: []*donav1.TestRun{{Requests: 1}, {Requests: 1, ExitCode: 1}}, Tests: []*donav1.TestCase{
+		{Name: "is up", Outcomes: []donav1.TestCase_Outcome{passed, passed}},
+		{Name: "adds, and deletes", Outcomes: []donav1.TestCase_Outcome{absent, failed}},
+	}}
+	h, _ := startTested(t, nil)
+	h.register("old", "v1")
+	h.startRollout()
+	canary := h.register("new", "v2")
+	h.run(canary, results)
+	h.await(rolledBack, "1 test fails on v2 and did not run on v1 (adds, and deletes)")
+	_, err := h.control(accept)
+	check(t, err)
+	h.startRollout()
+	h.run(canary, results)
+	st := h.await(progressing, "accepted check:tests:adds, and deletes")
+	if got := st.Tests.Accepted; !slices.Equal(got, []string{"adds, and deletes"}) {
+		t.Errorf("the accepted tests are %q", got)
 	}
 }
 
@@ -358,17 +385,6 @@ func TestAcceptStoresNothingIfACheckIsUnknown(t *testing.T) {
 	}
 	_, err = h.control(accept, "check:tests:Auth") // the canary may bring tests
 	check(t, err)
-}
-
-func TestReleaseTestsNameAFailureThatStableDidNotRun(t *testing.T) {
-	t.Parallel()
-	h, _ := startTested(t, nil)
-	h.register("old", "v1")
-	h.startRollout()
-	results := resultsWith(t, 0)
-	results.Tests[1].Outcomes[0] = donav1.TestCase_OUTCOME_UNSPECIFIED
-	h.run(h.register("new", "v2"), results)
-	h.await(progressing, "1 fails on v2 and did not run on v1 (Auth > legacy)")
 }
 
 func TestReleaseTestsStayInsideTheBoundary(t *testing.T) {

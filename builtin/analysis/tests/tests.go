@@ -26,6 +26,7 @@ type evidence struct {
 	Flaky       testList `json:"flaky"`
 	Unmatched   testList `json:"not_run_on_stable"`
 	Ambiguous   testList `json:"ambiguous"`
+	Skipped     testList `json:"skipped"`
 }
 
 type testList struct {
@@ -37,31 +38,32 @@ func listOf(tests []*donav1.TestCase) testList {
 	return testList{Count: len(tests), First: releasetests.Names(tests[:min(len(tests), maxListed)])}
 }
 
-// Evaluate breaches if a test has regressed, and names each such test. Its value is their number.
+// Evaluate breaches if a test stops the release, and names each such test. Its value is their number.
 func Evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.EvaluateReply, error) {
 	e := releasetests.Evaluate(req.GetTests(), req.GetStableVariant(), req.GetCanaryVariant())
 	reply := &pluginv1.EvaluateReply{Verdict: e.Verdict, Detail: e.Detail}
 	if e.Verdict == donav1.Verdict_VERDICT_MISSING {
 		return reply, nil
 	}
-	reply.Value, reply.HasValue, reply.Differences = float64(len(e.Regressions)), true, differences(e.Regressions)
+	stopping := e.Stopping()
+	reply.Value, reply.HasValue, reply.Differences = float64(len(stopping)), true, differences(stopping)
 	var text bytes.Buffer
 	encoder := json.NewEncoder(&text)
 	encoder.SetEscapeHTML(false) // every name has a ">"
 	err := encoder.Encode(evidence{
 		Runs: len(req.Tests.Runs), Passed: e.Passed, Regressions: listOf(e.Regressions), Failing: listOf(e.Failing), Flaky: listOf(e.Flaky),
-		Unmatched: listOf(e.Unmatched), Ambiguous: listOf(e.Ambiguous),
+		Unmatched: listOf(e.Unmatched), Ambiguous: listOf(e.Ambiguous), Skipped: listOf(e.Skipped),
 	})
 	reply.Evidence = text.Bytes()
 	return reply, err
 }
 
-// differences names the regressions, or their suites if a breach cannot have that many names.
-func differences(regressions []*donav1.TestCase) []string {
-	if len(regressions) <= protocol.MaxDifferences {
-		return releasetests.Names(regressions)
+// differences names the tests, or their suites if a breach cannot have that many names.
+func differences(tests []*donav1.TestCase) []string {
+	if len(tests) <= protocol.MaxDifferences {
+		return releasetests.Names(tests)
 	}
 	inSuite := func(test *donav1.TestCase) bool { return test.Suite != "" }
-	others := slices.DeleteFunc(slices.Clone(regressions), inSuite)
-	return append(releasetests.Suites(regressions), releasetests.Names(others)...)
+	others := slices.DeleteFunc(slices.Clone(tests), inSuite)
+	return append(releasetests.Suites(tests), releasetests.Names(others)...)
 }

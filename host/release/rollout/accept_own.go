@@ -94,11 +94,12 @@ func lacksCheck(r *statev1.Rollout, difference string) bool {
 
 // testDifferences names every test of results that allow a verdict. Other results may be incomplete.
 func testDifferences(r *statev1.Rollout, results *donav1.TestResults) (names []string) {
-	if releasetests.Evaluate(results, "", "").Verdict == donav1.Verdict_VERDICT_MISSING {
+	e := releasetests.Evaluate(results, "", "")
+	if e.Verdict == donav1.Verdict_VERDICT_MISSING {
 		return nil
 	}
 	check := r.Spec.Analysis[testrun.CheckIndex(r)].Name
-	for _, name := range releasetests.Names(results.Tests) {
+	for _, name := range releasetests.Names(slices.Concat(results.Tests, e.Stopping())) {
 		names = append(names, classify.Own(check, name))
 	}
 	return names

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/dodona-project/dodona/host/internal/text"
 	"github.com/dodona-project/dodona/host/release/records"
@@ -57,7 +56,7 @@ func (c *Controller) applyAccepted(ctx context.Context, req *pluginv1.EvaluateRe
 	}
 	m.Differences = classify.Uncovered(accepted, named)
 	if len(m.Differences) == 0 {
-		list := strings.Join(named, ", ")
+		list := classify.List(named)
 		if classify.TooManyToList(named) {
 			list = fmt.Sprintf("all %d differences", len(named))
 		}

@@ -13,7 +13,6 @@ import (
 	"github.com/dodona-project/dodona/host/release/callstats"
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/release/summary"
-	"github.com/dodona-project/dodona/host/release/testrun"
 	"github.com/dodona-project/dodona/host/release/verdict"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -112,7 +111,7 @@ func (c *Controller) statusWithoutSummary(tx store.ReadTx, service string, r *st
 	if err := describeAccepted(tx, r, st); err != nil {
 		return nil, err
 	}
-	if st.Tests, err = testrun.Summary(tx, r); err != nil {
+	if st.Tests, err = testsSummary(tx, r, st.Accepted); err != nil {
 		return nil, err
 	}
 	if st.Bake, err = c.variants.BakeStatus(tx, service, r); err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/testrun"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/corruption"
+	"github.com/dodona-project/dodona/internal/evidence/classify"
 	"github.com/dodona-project/dodona/internal/evidence/releasetests"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -95,6 +96,22 @@ func (c *Controller) ExpectTests(ctx context.Context, service, variant string) e
 		addTestsCheck(r.Spec)
 		return c.saveWithTests(tx, r)
 	})
+}
+
+// testsSummary returns what a status shows of a rollout's tests, or nil if it has none.
+func testsSummary(tx store.ReadTx, r *statev1.Rollout, accepted []string) (*donav1.TestSummary, error) {
+	stored, err := testrun.Summary(tx, r)
+	at := testrun.CheckIndex(r)
+	if err != nil || at < 0 {
+		return stored, err
+	}
+	summary := proto.CloneOf(stored)
+	for _, name := range slices.Concat(summary.Regressions, summary.Unmatched) {
+		if classify.Covers(accepted, classify.Own(r.Spec.Analysis[at].Name, name)) {
+			summary.Accepted = append(summary.Accepted, name)
+		}
+	}
+	return summary, nil
 }
 
 // awaitsTests reports whether a check has to wait. All wait while results are expected, so that they

@@ -55,11 +55,14 @@ func (in *Input) regressions() []*evidence {
 	if quoted := classify.Own(c.Name, in.Status.Tests.GetMessageTest()); slices.Contains(open, quoted) {
 		first, quotes = quoted, in.testMessage("Message")
 	}
-	names := classify.Unescaped(first)
+	label, names := "Regressed", classify.Unescaped(first)
+	if slices.Contains(in.Status.Tests.GetUnmatched(), names) {
+		label = "Failed"
+	}
 	if len(open) > 1 {
 		names += ", and " + count(len(open)-1, "other")
 	}
-	return append([]*evidence{{Label: "Regressed", Text: line.Of(names, maxBytes)}}, quotes...)
+	return append([]*evidence{{Label: label, Text: line.Of(names, maxBytes)}}, quotes...)
 }
 
 func (in *Input) testMessage(label string) []*evidence {
@@ -73,7 +76,8 @@ func (in *Input) testMessage(label string) []*evidence {
 // passedTests has the counts of tests that have let the release continue.
 func (in *Input) passedTests() []*evidence {
 	c := in.testsCheck()
-	compared := in.Status.GetTests().GetPassed()+in.Status.GetTests().GetRegressionCount() > 0
+	tests := in.Status.GetTests()
+	compared := tests.GetPassed()+tests.GetRegressionCount()+tests.GetUnmatchedCount() > 0
 	if c.GetVerdict() != donav1.Verdict_VERDICT_PASS || !compared {
 		return nil
 	}

@@ -36,6 +36,15 @@ func OwnName(difference string) string {
 // Unescaped returns the name in an own difference as its check spells it.
 func Unescaped(difference string) string { return strings.ReplaceAll(OwnName(difference), "%2C", ",") }
 
+// List joins differences for people, with each own name as its check spells it.
+func List(differences []string) string {
+	texts := make([]string, len(differences))
+	for i, difference := range differences {
+		texts[i] = strings.TrimSuffix(difference, OwnName(difference)) + Unescaped(difference)
+	}
+	return strings.Join(texts, ", ")
+}
+
 // Canonical escapes a difference that a person has copied from a check's output.
 func Canonical(difference string) string {
 	name := OwnName(difference)

@@ -35,13 +35,14 @@ type Case struct {
 	Suite, Name string
 	File        string // optional; it tells cases of one name apart
 	Outcome     donav1.TestCase_Outcome
-	Message     string // of a failure
+	IsError     bool   // the failure is an error, as in the test's set-up, and not a failed assertion
+	Message     string // of a failure, or the reason for a skip
 	Signature   string // optional: Message without what differs between runs; only for comparisons
 }
 
-// Collect calls run for the old version and then for the new one, and for both again if a test has
-// regressed. It stops as soon as no verdict is possible. The results pass Validate. The only error
-// is that of run, which should return one only if it was cancelled.
+// Collect calls run for the old version and then for the new one, and for both again if that round would
+// stop the release. It stops as soon as no verdict is possible. The results pass Validate. The only
+// error is that of run, which should return one only if it was cancelled.
 func Collect(run func(Version) (Run, error)) (*donav1.TestResults, error) {
 	var runs []Run
 	for {
@@ -58,8 +59,13 @@ func Collect(run func(Version) (Run, error)) (*donav1.TestResults, error) {
 			t.results.Message = cleanMessage(cmp.Or(latest.Message, firstMessage(latest.Cases)))
 			return t.results, nil
 		}
-		if !needsRun(t.results) {
-			t.quoteFirstFailure(latest.Message)
+		if len(runs)%2 == 1 {
+			continue
+		}
+		e := sortTests(t.results)
+		if len(runs) == MaxRuns || len(e.Stopping()) == 0 {
+			t.quoteFirstFailure(e.Stopping(), latest.Message)
+			t.quoteFirstSkip(e.Skipped)
 			return t.results, nil
 		}
 	}
@@ -70,11 +76,15 @@ type table struct {
 	results  *donav1.TestResults
 	byName   map[string]*donav1.TestCase
 	messages map[*donav1.TestCase]string // of each test's first failure on the new version
+	reasons  map[*donav1.TestCase]string // of each test's first skip
 }
 
 // newTable starts over after each run, which may show that a name is not unique.
 func newTable(runs []Run) *table {
-	t := &table{results: &donav1.TestResults{}, byName: map[string]*donav1.TestCase{}, messages: map[*donav1.TestCase]string{}}
+	t := &table{
+		results: &donav1.TestResults{}, byName: map[string]*donav1.TestCase{},
+		messages: map[*donav1.TestCase]string{}, reasons: map[*donav1.TestCase]string{},
+	}
 	for i, cases := range identify(runs) {
 		t.add(Version(i%2), runs[i], cases)
 	}
@@ -96,11 +106,16 @@ func (t *table) add(version Version, run Run, cases []Case) {
 	for _, c := range cases {
 		test := t.row(c)
 		test.Outcomes[index] = c.Outcome
-		if version == New && c.Outcome == failed {
+		switch {
+		case c.Outcome == skipped:
+			t.reasons[test] = cmp.Or(t.reasons[test], c.Message)
+		case c.Outcome == failed && version == New:
 			t.messages[test] = cmp.Or(t.messages[test], c.Message)
+		case c.Outcome == failed && index == 0:
+			test.ErrorInFirstRun = c.IsError
 		}
 	}
-	const reserved = 2 * MaxMessageBytes // for the message and its test's name
+	const reserved = 2 * MaxMessageBytes // for the message, its test's name and the reason for a skip
 	if len(t.results.Tests) > MaxTests || proto.Size(t.results) > MaxResultsBytes-reserved {
 		record.Problem, t.results.Tests = donav1.TestRun_PROBLEM_TOO_LARGE, nil
 	}
@@ -117,23 +132,29 @@ func (t *table) row(c Case) *donav1.TestCase {
 	return test
 }
 
-// quoteFirstFailure quotes the output of the last run if no regression has a message.
-func (t *table) quoteFirstFailure(output string) {
-	regressions := Evaluate(t.results, "", "").Regressions
-	for _, test := range regressions {
+// quoteFirstFailure quotes the output of the last run if no stopping test has a message.
+func (t *table) quoteFirstFailure(stopping []*donav1.TestCase, output string) {
+	for _, test := range stopping {
 		if message := cleanMessage(t.messages[test]); message != "" {
 			t.results.Message, t.results.MessageTest = message, Name(test)
 			return
 		}
 	}
-	if len(regressions) == 0 {
+	if len(stopping) == 0 {
 		return
 	}
-	message := Reason(regressions[0])
+	message := cmp.Or(Reason(stopping[0]), "The test fails without a message.")
 	if output != "" {
 		message += " The output ends with:\n" + output
 	}
-	t.results.Message, t.results.MessageTest = cleanMessage(message), Name(regressions[0])
+	t.results.Message, t.results.MessageTest = cleanMessage(message), Name(stopping[0])
+}
+
+func (t *table) quoteFirstSkip(tests []*donav1.TestCase) {
+	for _, test := range tests {
+		reason := cut(cleanMessage(t.reasons[test]), MaxSkipReasonBytes)
+		t.results.SkipReason = cmp.Or(t.results.SkipReason, cleanName(reason, MaxSkipReasonBytes))
+	}
 }
 
 func firstMessage(cases []Case) string {

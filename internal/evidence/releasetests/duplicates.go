@@ -147,7 +147,8 @@ func failureHasMoved(before, after []*Case) bool {
 }
 
 // number appends " #2" and so on. Without an order, the passes get the lowest numbers, so that a name
-// regresses if it passes less often. The failures that the old version has too get the highest.
+// regresses if it passes less often. The failures that the old version has too follow the others, and
+// skips come last, so that a failure is compared with a failure.
 func (g group) number(isOrdered bool) {
 	oldPasses, oldFailures := 0, map[string]bool{}
 	for _, c := range g[0] {
@@ -161,6 +162,8 @@ func (g group) number(isOrdered bool) {
 		switch {
 		case isOrdered, c.Outcome == passed:
 			return 0
+		case c.Outcome == skipped:
+			return 3
 		case oldFailures[c.signature()]:
 			return 2
 		}

@@ -8,15 +8,8 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-const (
-	absent  = donav1.TestCase_OUTCOME_UNSPECIFIED
-	passed  = donav1.TestCase_OUTCOME_PASSED
-	failed  = donav1.TestCase_OUTCOME_FAILED
-	skipped = donav1.TestCase_OUTCOME_SKIPPED
-
-	// maxListed limits each list of a summary.
-	maxListed = 100
-)
+// maxListed limits each list of a summary.
+const maxListed = 100
 
 // An Evaluation is the verdict on some results. With MISSING, it has only a Detail.
 type Evaluation struct {
@@ -25,18 +18,22 @@ type Evaluation struct {
 	// names only tests that were not compared, and never has the message.
 	Detail string
 
-	Passed      int                // on both versions, in every run
-	Regressions []*donav1.TestCase // they pass on the old version and not on the new one, in both rounds
-	Failing     []*donav1.TestCase // they fail in every run
-	Flaky       []*donav1.TestCase // they regress in only one round
+	// These never pass on the new version, and stop the release.
+	Regressions []*donav1.TestCase // they pass in the old version's first run; one may be the command itself
+	Unmatched   []*donav1.TestCase // they fail, and were absent, skipped or had an error in that run
 
-	// A regression may hide in these.
-	Unmatched []*donav1.TestCase // they fail on the new version, and did not run on the old one
+	Passed    int                // on both versions, in every run
+	Failing   []*donav1.TestCase // they never pass on the new version, and fail in that run too
+	Flaky     []*donav1.TestCase // they pass in one of two runs on the new version
+	Skipped   []*donav1.TestCase // no run has executed them
 	Ambiguous []*donav1.TestCase // they do not pass, and cannot be told from a test that does
 }
 
-// Evaluate decides on results, which may be nil or invalid. A test that fails, is skipped or is
-// absent has not passed. Exit codes decide nothing. The versions' names are only for Detail.
+// Stopping returns the tests that stop the release unless they are accepted.
+func (e Evaluation) Stopping() []*donav1.TestCase { return slices.Concat(e.Regressions, e.Unmatched) }
+
+// Evaluate decides on results, which may be nil or invalid. It requires one round, and leaves it to the
+// instance whether to make a second. The versions' names are only for Detail.
 func Evaluate(results *donav1.TestResults, oldName, newName string) Evaluation {
 	missing := func(detail string) Evaluation {
 		return Evaluation{Verdict: donav1.Verdict_VERDICT_MISSING, Detail: detail}
@@ -50,80 +47,61 @@ func Evaluate(results *donav1.TestResults, oldName, newName string) Evaluation {
 	if reason := obstacle(results, oldName, newName); reason != "" {
 		return missing(reason)
 	}
-	if needsRun(results) {
+	if len(results.Runs) == 1 {
 		return missing("the tests were not run often enough to compare the versions")
 	}
-	e := Evaluation{Verdict: donav1.Verdict_VERDICT_PASS}
-	for _, test := range results.Tests {
-		switch rounds := regressedRounds(test); {
-		case rounds == MaxRuns/2:
-			e.Verdict = donav1.Verdict_VERDICT_BREACH
-			e.Regressions = append(e.Regressions, test)
-		case rounds > 0:
-			e.Flaky = append(e.Flaky, test)
-		case always(test, passed):
-			e.Passed++
-		case strings.HasSuffix(test.Name, unorderedSuffix) && !slices.Contains(test.Outcomes, passed):
-			e.Ambiguous = append(e.Ambiguous, test)
-		case slices.Contains(test.Outcomes, failed) && !ranOnOld(test):
-			e.Unmatched = append(e.Unmatched, test)
-		case always(test, failed):
-			e.Failing = append(e.Failing, test)
-		}
-	}
-	if e.Passed == 0 && len(e.Regressions) == 0 {
+	e := sortTests(results)
+	switch {
+	case len(e.Stopping()) > 0:
+		e.Verdict = donav1.Verdict_VERDICT_BREACH
+	case e.Passed > 0:
+		e.Verdict = donav1.Verdict_VERDICT_PASS
+	default:
 		return missing("no test gave the same result twice, so nothing was compared")
 	}
 	e.Detail = e.describe(oldName, newName)
 	return e
 }
 
-// regressedRounds counts the rounds in which a test passed on the old version and not on the new one.
-func regressedRounds(test *donav1.TestCase) (rounds int) {
-	for i := 0; i+1 < len(test.Outcomes); i += 2 {
-		if test.Outcomes[i] == passed && test.Outcomes[i+1] != passed {
-			rounds++
-		}
+// sortTests returns the lists of an Evaluation. The command is a regression only if no stopping test
+// explains its exit code, so that it is enough to accept that test.
+func sortTests(results *donav1.TestResults) Evaluation {
+	lists := map[kind][]*donav1.TestCase{}
+	for _, test := range joinChangingNames(results) {
+		k := kindOf(test)
+		lists[k] = append(lists[k], test)
 	}
-	return rounds
-}
-
-func ranOnOld(test *donav1.TestCase) bool {
-	for i := 0; i < len(test.Outcomes); i += 2 {
-		if test.Outcomes[i] == passed || test.Outcomes[i] == failed {
-			return true
-		}
+	e := Evaluation{
+		Regressions: lists[regressed], Unmatched: lists[unmatched], Passed: len(lists[passing]),
+		Failing: lists[failing], Flaky: lists[flaky], Skipped: lists[neverRun], Ambiguous: lists[ambiguous],
 	}
-	return false
+	command := commandOf(results.Runs)
+	if kindOf(command) == regressed && !slices.ContainsFunc(e.Stopping(), failsOnNew) {
+		e.Regressions = append(e.Regressions, command)
+	}
+	return e
 }
 
-func lastOutcome(test *donav1.TestCase) donav1.TestCase_Outcome {
-	return test.Outcomes[len(test.Outcomes)-1]
-}
-
-// HasRun reports whether a regression was executed in the last run.
-func HasRun(regression *donav1.TestCase) bool { return lastOutcome(regression) == failed }
-
-// Reason is a sentence that explains a regression without a message.
-func Reason(regression *donav1.TestCase) string {
-	switch lastOutcome(regression) {
-	case absent:
+// Reason is a sentence that explains why a test stops the release, or "" if it is an ordinary regression
+// that its message explains.
+func Reason(test *donav1.TestCase) string {
+	switch {
+	case isCommand(test):
+		return "The command fails only on the new version, and no test in its report explains that. Look for a failure in a teardown, or in a test with subtests."
+	case strings.HasPrefix(test.Name, changingName):
+		return "The test has another name in each run."
+	case test.ErrorInFirstRun:
+		return "The test had an error on the old version, so it compared nothing there."
+	case test.Outcomes[0] != passed:
+		return "The test did not run on the old version."
+	case lastOnNew(test) == absent:
 		return "The test is absent from the new version's report."
-	case skipped:
+	case lastOnNew(test) == skipped:
 		return "The test is skipped on the new version."
+	case isSpoiled(test):
+		return "The test passed on the old version until the new one had run."
 	}
-	return "The test fails without a message."
-}
-
-func always(test *donav1.TestCase, outcome donav1.TestCase_Outcome) bool {
-	return !slices.ContainsFunc(test.Outcomes, func(o donav1.TestCase_Outcome) bool { return o != outcome })
-}
-
-// needsRun reports whether a round is incomplete, or the first one has regressions to confirm.
-func needsRun(results *donav1.TestResults) bool {
-	regressed := func(test *donav1.TestCase) bool { return regressedRounds(test) > 0 }
-	runs := len(results.Runs)
-	return runs%2 == 1 || runs < MaxRuns && slices.ContainsFunc(results.Tests, regressed)
+	return ""
 }
 
 // obstacle returns why the runs so far allow no verdict, whatever follows, or "".
@@ -137,7 +115,7 @@ func obstacle(results *donav1.TestResults, oldName, newName string) string {
 		switch {
 		case run.GetProblem() != donav1.TestRun_PROBLEM_UNSPECIFIED:
 			return describeProblem(run, name)
-		case version == Old && !slices.ContainsFunc(results.Tests, hasPassed):
+		case i == 0 && !slices.ContainsFunc(results.Tests, hasPassed):
 			return fmt.Sprintf("no test passed on %s, so there is nothing to compare with", name)
 		case run.GetRequests() == 0: // it has tested something else, or nothing
 			return fmt.Sprintf("the test command sent no request to %s; it must use {url}", name)
@@ -157,7 +135,8 @@ func describeProblem(run *donav1.TestRun, version string) string {
 	case donav1.TestRun_PROBLEM_INVALID_REPORT:
 		return fmt.Sprintf("the test report for %s is not JUnit XML", version)
 	case donav1.TestRun_PROBLEM_TOO_LARGE:
-		return fmt.Sprintf("the test report for %s is too large; the limits are %d tests and 1 MiB of names", version, MaxTests)
+		const format = "the test report for %s is too large; the limits are %d MiB, %d tests, 1 MiB of names, %d nested elements and %d attributes of one"
+		return fmt.Sprintf(format, version, MaxReportBytes>>20, MaxTests, MaxNesting, MaxAttributes)
 	case donav1.TestRun_PROBLEM_UNREACHABLE:
 		return "the tests could not reach " + version
 	}
@@ -166,12 +145,8 @@ func describeProblem(run *donav1.TestRun, version string) string {
 
 func (e Evaluation) describe(oldName, newName string) string {
 	text := fmt.Sprintf("%s on %s and %s", count(e.Passed, "test passes", "tests pass"), oldName, newName)
-	if n := len(e.Regressions); n > 0 {
-		subject := count(n, "test passes", "tests pass")
-		if suites := len(Suites(e.Regressions)); n > 1 && suites > 0 {
-			subject = fmt.Sprintf("%d tests in %s pass", n, count(suites, "suite", "suites"))
-		}
-		text = fmt.Sprintf("%s on %s and not on %s", subject, oldName, newName) + describeNotRun(e.Regressions)
+	if parts := e.describeStopping(oldName, newName); len(parts) > 0 {
+		text = strings.Join(parts, "; ")
 	}
 	if n := len(e.Failing); n > 0 {
 		text += "; " + count(n, "fails", "fail") + " on both"
@@ -179,8 +154,8 @@ func (e Evaluation) describe(oldName, newName string) string {
 	if n := len(e.Flaky); n > 0 {
 		text += "; " + count(n, "is", "are") + " flaky"
 	}
-	if n := len(e.Unmatched); n > 0 {
-		text += fmt.Sprintf("; %s on %s and did not run on %s (%s)", count(n, "fails", "fail"), newName, oldName, examples(e.Unmatched))
+	if n := len(e.Skipped); n > 0 {
+		text += "; " + count(n, "is", "are") + " skipped on both"
 	}
 	if n := len(e.Ambiguous); n > 0 {
 		const one, many = "may hide a regression until it has a name of its own", "may hide a regression until they have names of their own"
@@ -189,10 +164,38 @@ func (e Evaluation) describe(oldName, newName string) string {
 	return text
 }
 
+func (e Evaluation) describeStopping(oldName, newName string) (parts []string) {
+	tests := slices.DeleteFunc(slices.Clone(e.Regressions), isCommand)
+	confirmed := slices.DeleteFunc(slices.Clone(tests), isSpoiled)
+	if n := len(confirmed); n > 0 {
+		subject := count(n, "test passes", "tests pass")
+		if suites := len(Suites(confirmed)); n > 1 && suites > 0 {
+			subject = fmt.Sprintf("%d tests in %s pass", n, count(suites, "suite", "suites"))
+		}
+		parts = append(parts, fmt.Sprintf("%s on %s and not on %s", subject, oldName, newName)+describeNotRun(confirmed))
+	}
+	if n := len(tests) - len(confirmed); n > 0 {
+		const format = "%s on %s until %s had run, and never on %[3]s (put {run} into the names of the tests' data)"
+		parts = append(parts, fmt.Sprintf(format, count(n, "test passed", "tests passed"), oldName, newName))
+	}
+	if len(tests) < len(e.Regressions) {
+		parts = append(parts, fmt.Sprintf("the test command exits 0 on %s and fails on %s", oldName, newName))
+	}
+	if n := len(e.Unmatched); n > 0 {
+		onOld := "did not run"
+		if slices.ContainsFunc(e.Unmatched, (*donav1.TestCase).GetErrorInFirstRun) {
+			onOld = "had an error or did not run"
+		}
+		const format = "%s on %s and %s on %s (%s)"
+		parts = append(parts, fmt.Sprintf(format, count(n, "test fails", "tests fail"), newName, onOld, oldName, examples(e.Unmatched)))
+	}
+	return parts
+}
+
 func describeNotRun(regressions []*donav1.TestCase) string {
 	counts := map[donav1.TestCase_Outcome]int{}
 	for _, test := range regressions {
-		counts[lastOutcome(test)]++
+		counts[lastOnNew(test)]++
 	}
 	var parts []string
 	if n := counts[absent]; n > 0 {
@@ -250,6 +253,7 @@ func Summarize(results *donav1.TestResults) *donav1.TestSummary {
 		FlakyCount: uint32(len(e.Flaky)), Flaky: first(e.Flaky),
 		UnmatchedCount: uint32(len(e.Unmatched)), Unmatched: first(e.Unmatched),
 		AmbiguousCount: uint32(len(e.Ambiguous)), Ambiguous: first(e.Ambiguous),
+		SkippedCount: uint32(len(e.Skipped)), Skipped: first(e.Skipped), SkipReason: results.GetSkipReason(),
 		Message: results.GetMessage(), MessageTest: results.GetMessageTest(),
 	}
 }

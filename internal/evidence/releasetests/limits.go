@@ -22,12 +22,20 @@ const (
 
 // Limits of results. Longer names and messages are shortened, and more tests are a problem of the run.
 const (
-	MaxRuns         = 4
-	MaxTests        = 10_000
-	MaxResultsBytes = 1 << 20
-	MaxSuiteBytes   = 100
-	MaxNameBytes    = 150
-	MaxMessageBytes = 2048
+	MaxRuns            = 4
+	MaxTests           = 10_000
+	MaxResultsBytes    = 1 << 20
+	MaxSuiteBytes      = 100
+	MaxNameBytes       = 150
+	MaxMessageBytes    = 2048
+	MaxSkipReasonBytes = 200
+)
+
+// Limits of the JUnit reports that an instance reads.
+const (
+	MaxReportBytes = 32 << 20 // of one run together
+	MaxNesting     = 100
+	MaxAttributes  = 100 // of one element
 )
 
 // Limits of time.
@@ -67,6 +75,8 @@ func Validate(results *donav1.TestResults) error {
 		return fmt.Errorf("message must be printable text of at most %d bytes", MaxMessageBytes)
 	case !isName(results.MessageTest, MaxSuiteBytes+len(Separator)+MaxNameBytes):
 		return errors.New("message_test must be the name of a test")
+	case !isName(results.SkipReason, MaxSkipReasonBytes):
+		return fmt.Errorf("skip_reason must be one printable line of at most %d bytes", MaxSkipReasonBytes)
 	}
 	seen := make(map[string]bool, tests)
 	for i, test := range results.Tests {

@@ -31,7 +31,7 @@ func Names(tests []*donav1.TestCase) []string {
 	return names
 }
 
-// OnlyTests reports whether a rollout has differences, and each is a regression of its own tests. The
+// OnlyTests reports whether a rollout has differences, and each is one of its own tests. The
 // command that accepts them needs no names.
 func OnlyTests(st *donav1.RolloutStatus) bool {
 	at := slices.IndexFunc(st.GetAnalysis(), func(check *donav1.AnalysisResult) bool { return check.GetProvider() == Provider })

@@ -50,8 +50,8 @@ func Differences(names []string) string {
 	const maxOwn = 5
 	own := classify.OnlyOwn(names)
 	if len(own) <= maxOwn {
-		return strings.Join(names, ", ")
+		return classify.List(names)
 	}
 	shown := append(classify.WithoutOwn(names), own[0])
-	return fmt.Sprintf("%s and %d more", strings.Join(shown, ", "), len(own)-1)
+	return fmt.Sprintf("%s and %d more", classify.List(shown), len(own)-1)
 }

@@ -2,6 +2,7 @@ package render
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -13,15 +14,24 @@ func testsTable(st *donav1.RolloutStatus, quote func(string) string) *table {
 	t.add("Result", "Test")
 	add := func(result string, names []string, total uint32) {
 		for _, name := range names {
-			t.add(result, quote(name))
+			if slices.Contains(tests.Accepted, name) {
+				t.add("accepted", quote(name))
+			} else {
+				t.add(result, quote(name))
+			}
 		}
 		if more := int(total) - len(names); more > 0 {
 			t.add(result, fmt.Sprintf("and %d more", more))
 		}
 	}
 	add("regressed", tests.GetRegressions(), tests.GetRegressionCount())
+	add("fails, and did not run on stable", tests.GetUnmatched(), tests.GetUnmatchedCount())
 	add("fails on both", tests.GetFailing(), tests.GetFailingCount())
 	add("flaky", tests.GetFlaky(), tests.GetFlakyCount())
+	add("skipped", tests.GetSkipped(), tests.GetSkippedCount())
+	if tests.GetSkipReason() != "" {
+		t.add("first reason to skip", quote(tests.SkipReason))
+	}
 	return t
 }
 

@@ -21,11 +21,8 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-const (
-	maxNesting = 100
-	// maxSuitePath limits the names of nested suites together, which each of their tests repeats.
-	maxSuitePath = 4 << 10
-)
+// maxSuitePath limits the names of nested suites together, which each of their tests repeats.
+const maxSuitePath = 4 << 10
 
 var errNotJUnit = errors.New("its root element is not testsuites or testsuite")
 
@@ -43,10 +40,12 @@ var (
 // runnerSuites are the names that a runner gives to all of its tests. The class is their suite.
 var runnerSuites = []string{"pytest", "JUnit Jupiter", "JUnit Vintage", "JUnit Platform Suite", "rspec"}
 
+// hookFailures are the types that node --test gives to the failure of a test whose set-up has failed.
+var hookFailures = []string{"hookFailed", "cancelledByParent"}
+
 // appendCases adds the tests of one report.
 func appendCases(cases []releasetests.Case, report []byte) ([]releasetests.Case, error) {
-	decoder := xml.NewDecoder(bytes.NewReader(decode(report)))
-	decoder.CharsetReader = func(_ string, decoded io.Reader) (io.Reader, error) { return decoded, nil }
+	decoder := newLimitedDecoder(decode(report))
 	var suites []string // one for each open element
 	hasRoot := false
 	for {
@@ -67,8 +66,6 @@ func appendCases(cases []releasetests.Case, report []byte) ([]releasetests.Case,
 			continue
 		}
 		switch kind := element.Name.Local; {
-		case len(suites) >= maxNesting:
-			return cases, fmt.Errorf("%w of %d nested suites", errTooLarge, maxNesting)
 		case kind == "testsuites":
 			hasRoot, suites = true, append(suites, "")
 		case kind == "testsuite":
@@ -123,17 +120,24 @@ func attributeOf(element xml.StartElement, name string) string {
 }
 
 // appendCase keeps only the last attempt of a pytest test, whose names are unique. pytest-rerunfailures
-// lists the failed attempts before it, as if they had passed.
+// lists the failed attempts before it, as if they had passed. An error in the teardown follows the
+// test's failure, and does not replace it.
 func appendCase(cases []releasetests.Case, suites []string, file string, test *junit.Testcase) []releasetests.Case {
 	c := releasetests.Case{Suite: suiteOf(suites, test), Name: test.Name, File: file, Outcome: donav1.TestCase_OUTCOME_PASSED}
 	switch failure := cmp.Or(test.Failure, test.Error); {
 	case failure != nil:
 		c.Outcome, c.Message = donav1.TestCase_OUTCOME_FAILED, messageOf(failure)
-	case test.Skipped != nil, slices.Contains([]string{"notrun", "skipped", "disabled"}, test.Status):
+		c.IsError = test.Failure == nil || slices.Contains(hookFailures, failure.Type)
+	case test.Skipped != nil:
+		c.Outcome, c.Message = donav1.TestCase_OUTCOME_SKIPPED, skipReasonOf(test.Skipped)
+	case slices.Contains([]string{"notrun", "skipped", "disabled"}, test.Status):
 		c.Outcome = donav1.TestCase_OUTCOME_SKIPPED
 	}
 	if last := len(cases) - 1; last >= 0 && slices.Contains(suites, "pytest") {
 		if cases[last].Suite == c.Suite && cases[last].Name == c.Name {
+			if c.IsError && cases[last].Outcome == donav1.TestCase_OUTCOME_FAILED {
+				return cases
+			}
 			cases = cases[:last]
 		}
 	}
@@ -163,6 +167,13 @@ func letters(text string) string {
 		}
 		return -1
 	}, text)
+}
+
+func skipReasonOf(skip *junit.Result) string {
+	if skip.Message == "true" { // node --test, without a reason
+		return ""
+	}
+	return goProgress.ReplaceAllString(cmp.Or(skip.Message, skip.Data), "")
 }
 
 // messageOf returns a failure's summary and its details, without stack frames and the runner's boilerplate.

@@ -1,7 +1,9 @@
 package testrun
 
 import (
+	"errors"
 	"fmt"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -17,7 +19,11 @@ func describeCases(t *testing.T, report string) string {
 	}
 	var lines []string
 	for _, c := range cases {
-		lines = append(lines, fmt.Sprintf("%s|%s|%s|%s", c.Suite, c.Name, strings.TrimPrefix(c.Outcome.String(), "OUTCOME_"), c.Message))
+		outcome := strings.TrimPrefix(c.Outcome.String(), "OUTCOME_")
+		if c.IsError {
+			outcome = "ERROR"
+		}
+		lines = append(lines, fmt.Sprintf("%s|%s|%s|%s", c.Suite, c.Name, outcome, c.Message))
 	}
 	return strings.Join(lines, "\n")
 }
@@ -32,7 +38,7 @@ func TestEncodings(t *testing.T) {
 		"colors":    strings.Replace(body, `"red"`, "\"\x1b[31mr\x00e&#x8;d&#27;[0m\"", 1),
 		"namespace": strings.Replace(body, "<testsuite ", `<testsuite xmlns="urn:x" `, 1),
 	} {
-		if got, want := describeCases(t, report), "Größe|é|FAILED|red"; got != want {
+		if got, want := describeCases(t, report), "Größe|é|ERROR|red"; got != want {
 			t.Errorf("%s: got %q, want %q", name, got, want)
 		}
 	}
@@ -46,9 +52,32 @@ func TestOutcomesAndSuites(t *testing.T) {
 		{`<testsuite name="go"><testcase name="T"><failure message="Failed">=== RUN   T&#xA;=== PAUSE T&#xA;=== CONT  T&#xA;    a_test.go:9: got 41&#xA;--- FAIL: T (0.00s)&#xA;</failure></testcase></testsuite>`, "go|T|FAILED|a_test.go:9: got 41"},
 		{`<testsuite name="n"><testcase name="t"><failure message="got 41">Failed 1 times.Collection JSON ID: 1.Collection name: c.</failure></testcase></testsuite>`, "n|t|FAILED|got 41"},
 		{`<testsuites name="all"><testcase classname="test" name="t"><skipped/></testcase></testsuites>`, "|t|SKIPPED|"},
+		{`<testsuites><testcase name="t"><skipped message="no token">a.py:3: no token</skipped></testcase></testsuites>`, "|t|SKIPPED|no token"},
+		{`<testsuites><testcase name="t"><failure type="hookFailed">no</failure></testcase></testsuites>`, "|t|ERROR|no"},
+		{`<testsuite name="pytest"><testcase classname="m" name="t"><failure>no</failure></testcase><testcase classname="m" name="t"><error>teardown</error></testcase></testsuite>`, "m|t|FAILED|no"},
+		{`<testsuites><testcase name="t"><failure><![CDATA[` + strings.Repeat(`"a" `, 200) + `]]></failure></testcase></testsuites>`, "|t|FAILED|" + strings.Repeat(`"a" `, 199) + `"a"`},
 	} {
 		if got := describeCases(t, c[0]); got != c[1] {
 			t.Errorf("%s: got %q, want %q", c[0], got, c[1])
+		}
+	}
+}
+
+func TestReportsThatWouldNeedMuchMemoryAreRejected(t *testing.T) {
+	nested, attributes := strings.Repeat("<a>", 300_000)+strings.Repeat("</a>", 300_000), "<a"+strings.Repeat(` b=">"`, 300_000)+"/>"
+	for name, body := range map[string]string{
+		"unknown elements":     nested,
+		"elements in a test":   "<testcase>" + nested + "</testcase>",
+		"attributes":           attributes,
+		"attributes in a test": "<testcase>text" + attributes + "</testcase>",
+	} {
+		report := []byte("<testsuite>" + body + "</testsuite>")
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		_, err := appendCases(nil, report)
+		runtime.ReadMemStats(&after)
+		if used := after.TotalAlloc - before.TotalAlloc; !errors.Is(err, errTooLarge) || used > 10*uint64(len(report)) {
+			t.Errorf("%s: got %v after allocating %d bytes for %d", name, err, used, len(report))
 		}
 	}
 }

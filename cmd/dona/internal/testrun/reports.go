@@ -16,7 +16,7 @@ import (
 
 // The limits of one run's reports together.
 const (
-	maxReportBytes = 32 << 20
+	maxReportBytes = releasetests.MaxReportBytes
 	maxReportFiles = 10_000
 )
 

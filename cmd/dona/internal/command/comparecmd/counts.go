@@ -34,11 +34,10 @@ func nonZero(counts ...count) []count {
 // counts returns all findings, the worst first.
 func (r *result) counts() []count {
 	failures := nonZero(
-		count{len(r.Tests.regressions()), "regressed test", bad},
 		count{len(r.differencesOf(report.Broken)), "broken page", bad},
 		count{len(r.differencesOf(report.Removed)), "lost page", bad},
 	)
-	return slices.Concat(failures, r.minorProblems(), r.changeCounts(), nonZero(count{len(r.found.Accepted), "accepted difference", neutral}))
+	return slices.Concat(r.Tests.counts(), failures, r.minorProblems(), r.changeCounts(), nonZero(count{len(r.found.Accepted), "accepted difference", neutral}))
 }
 
 // minorProblems counts the faults that do not fail a version.

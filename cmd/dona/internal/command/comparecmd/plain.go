@@ -17,7 +17,7 @@ const (
 
 // acceptAdvice does not offer the service file for a test, which it cannot accept.
 func (r *result) acceptAdvice() string {
-	if len(r.Tests.regressions()) > 0 {
+	if len(r.Tests.stopping()) > 0 {
 		return "If a difference is intended, add its option:"
 	}
 	return "If a difference is intended, add its option, or list it under rollout.accept in the service file:"
@@ -161,7 +161,7 @@ func (r *result) totals() string {
 func (r *result) summary() string {
 	switch r.Outcome {
 	case differs:
-		return fmt.Sprintf("Found %s, compared %s.", report.Plural(len(r.Differences)+len(r.Tests.regressions()), "difference"), r.method())
+		return fmt.Sprintf("Found %s, compared %s.", report.Plural(len(r.Differences)+len(r.Tests.stopping()), "difference"), r.method())
 	case nothingCompared:
 		return "Nothing was compared."
 	case inconclusive:

@@ -30,12 +30,14 @@ type testResult struct {
 	Flaky       []string `json:"flaky"`
 	Unmatched   []string `json:"not_run_on_old"`
 	Ambiguous   []string `json:"ambiguous"`
+	Skipped     []string `json:"skipped"`
+	SkipReason  string   `json:"skip_reason"`
 	Message     string   `json:"message"`
 	MessageTest string   `json:"message_test"`
 
 	accept    []string
 	elsewhere []string
-	notRun    map[string]string // by regression: why it has no failure
+	reasons   map[string]string // why a test fails the comparison, if its message does not show that
 }
 
 func isTestEntry(entry string) bool { return classify.IsOwnOf(releasetests.CheckName, entry) }
@@ -89,21 +91,19 @@ func testResultOf(outcome testrun.Outcome, accepted []string) *testResult {
 	t := &testResult{
 		Outcome: same, Detail: e.Detail, Passed: e.Passed, Accepted: []string{},
 		Failing: releasetests.Names(e.Failing), Flaky: releasetests.Names(e.Flaky),
-		Unmatched: releasetests.Names(e.Unmatched), Ambiguous: releasetests.Names(e.Ambiguous), notRun: map[string]string{},
+		Ambiguous: releasetests.Names(e.Ambiguous), Skipped: releasetests.Names(e.Skipped), SkipReason: outcome.Results.GetSkipReason(),
 		Message: outcome.Results.GetMessage(), MessageTest: outcome.Results.GetMessageTest(), elsewhere: outcome.Elsewhere,
+		reasons: map[string]string{},
 	}
-	var regressions []*donav1.TestCase
-	for _, test := range e.Regressions {
-		if !releasetests.HasRun(test) {
-			t.notRun[releasetests.Name(test)] = releasetests.Reason(test)
-		}
-		if name := releasetests.Name(test); classify.Covers(accepted, testEntry(name)) {
-			t.Accepted = append(t.Accepted, name)
-		} else {
-			regressions = append(regressions, test)
+	isAccepted := func(test *donav1.TestCase) bool { return classify.Covers(accepted, testEntry(releasetests.Name(test))) }
+	for _, test := range e.Stopping() {
+		t.reasons[releasetests.Name(test)] = releasetests.Reason(test)
+		if isAccepted(test) {
+			t.Accepted = append(t.Accepted, releasetests.Name(test))
 		}
 	}
-	t.Regressions = releasetests.Names(regressions)
+	e.Regressions, e.Unmatched = slices.DeleteFunc(e.Regressions, isAccepted), slices.DeleteFunc(e.Unmatched, isAccepted)
+	t.Regressions, t.Unmatched = releasetests.Names(e.Regressions), releasetests.Names(e.Unmatched)
 	if slices.Contains(t.Accepted, t.MessageTest) {
 		t.Message, t.MessageTest = "", ""
 	}
@@ -113,8 +113,8 @@ func testResultOf(outcome testrun.Outcome, accepted []string) *testResult {
 	switch {
 	case e.Verdict == donav1.Verdict_VERDICT_MISSING:
 		t.Outcome = inconclusive
-	case len(regressions) > 0:
-		t.Outcome, t.accept = differs, acceptEntries(regressions)
+	case len(e.Stopping()) > 0:
+		t.Outcome, t.accept = differs, acceptEntries(e.Stopping())
 	}
 	return t
 }
@@ -159,11 +159,19 @@ func (t *testResult) sentence() string {
 	return " Tests: " + t.Detail + "."
 }
 
-func (t *testResult) regressions() []string {
+// stopping names the tests that fail the comparison.
+func (t *testResult) stopping() []string {
 	if t == nil {
 		return nil
 	}
-	return t.Regressions
+	return slices.Concat(t.Regressions, t.Unmatched)
+}
+
+func (t *testResult) counts() []count {
+	if t == nil {
+		return nil
+	}
+	return nonZero(count{len(t.Regressions), "regressed test", bad}, count{len(t.Unmatched), "failed test", bad})
 }
 
 // uncompared counts the tests in which a regression may hide.
@@ -171,7 +179,7 @@ func (t *testResult) uncompared() int {
 	if t == nil {
 		return 0
 	}
-	return len(t.Unmatched) + len(t.Ambiguous)
+	return len(t.Ambiguous)
 }
 
 // messageLines returns the lines of the message that are not blank.
@@ -193,9 +201,12 @@ func (t *testResult) addPlain(add func(label string, texts ...string)) {
 		add(l.label, shorten(l.items, plainPages)...)
 	}
 	for _, e := range t.entries() {
-		if e.category == brokenTest {
+		switch {
+		case slices.Contains(t.Unmatched, e.title):
+			add("FAILED", e.title)
+		case e.category == brokenTest:
 			add("REGRESSED", e.title)
-		} else {
+		default:
 			add("note", "the tests have no result: "+t.Detail)
 		}
 		add("", e.sentences()...)
@@ -206,16 +217,20 @@ func (t *testResult) listings() []listing {
 	if t == nil {
 		return nil
 	}
+	skipped := slices.Clone(t.Skipped)
+	if t.SkipReason != "" {
+		skipped = slices.Insert(skipped, 0, "(first reason: "+t.SkipReason+")")
+	}
 	return []listing{
-		{"accepted", "Tests with an accepted regression", t.Accepted},
+		{"accepted", "Tests with an accepted failure", t.Accepted},
 		{"failing", "Tests that fail on both versions", t.Failing},
 		{"flaky", "Flaky tests", t.Flaky},
-		{"unmatched", "Tests that fail on the new version and did not run on the old one", t.Unmatched},
+		{"skipped", "Tests that are skipped on both versions", skipped},
 		{"ambiguous", "Tests that may hide a regression until they have names of their own", t.Ambiguous},
 	}
 }
 
-// entries has one entry for each regression, or one that explains a missing result.
+// entries has one entry for each test that fails the comparison, or one that explains a missing result.
 func (t *testResult) entries() (entries []*entry) {
 	if t == nil {
 		return nil
@@ -227,12 +242,14 @@ func (t *testResult) entries() (entries []*entry) {
 	if t.Outcome == inconclusive {
 		return []*entry{{category: remark, title: "The tests have no result", facts: message}}
 	}
-	for _, name := range t.Regressions {
+	for _, name := range t.stopping() {
 		e := &entry{category: brokenTest, title: name}
 		if name == t.MessageTest {
 			e.facts = message
-		} else if reason := t.notRun[name]; reason != "" {
-			e.facts = []fact{{neutral, reason}}
+		}
+		isQuoted := name == t.MessageTest && strings.HasPrefix(t.Message, t.reasons[name])
+		if t.reasons[name] != "" && !isQuoted {
+			e.facts = append(e.facts, fact{neutral, t.reasons[name]})
 		}
 		entries = append(entries, e)
 	}

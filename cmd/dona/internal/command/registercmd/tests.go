@@ -56,7 +56,9 @@ func (t *ownTests) attach(c *register.Config) {
 	}
 	t.runner.Log = c.Log
 	t.runner.Env = slices.DeleteFunc(c.Command.Environ(), func(entry string) bool { return strings.HasPrefix(entry, "PORT=") })
-	t.runner.Started = func(variant, dir string) { c.Log.Info("running the tests", "variant", variant, "reports", dir) }
+	t.runner.Started = func(variant, dir string) {
+		c.Log.Info("running the tests, which use live data", "variant", variant, "reports", dir)
+	}
 	instance := &testrun.Instance{Runner: &t.runner, Service: c.Endpoint.Service, IsDue: t.isDue.Load}
 	c.WhileRegistered = func(ctx context.Context, r *dona.Registration) {
 		instance.Serve(ctx, client.TestsOf((*client.Registration)(r)))

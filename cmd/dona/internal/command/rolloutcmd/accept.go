@@ -45,8 +45,8 @@ A failure that your own check has named is check:CHECK:NAME. The check passes wh
 every failure that it names is accepted. A superseding variant inherits that only
 if NAME is a built-in symptom.
 
-Without --difference, this accepts every test that regressed in the last run of
-the release's own tests. To accept only some, name them as 'check:tests:SUITE > TEST',
+Without --difference, this accepts every one of the release's own tests that
+stopped it. To accept only some, name them as 'check:tests:SUITE > TEST',
 or a whole suite as check:tests:SUITE.
 
 The difference "migration" declares that the standby must get no requests
