@@ -55,8 +55,8 @@ func TestAccessEndsAndSurvivesOutages(t *testing.T) {
 	a.dona("share set pay --consumer front,orders,batch --force")
 	a.dona("share set orders --consumer front,batch --force")
 	awaitAdsCut()
-	ads.await("pay", "no access to service pay: this service is not shared")
-	ads.await("orders", "no access to service orders: this service is not shared")
+	ads.await("pay", "no access to service pay: pay is not shared with ads")
+	ads.await("orders", "no access to service orders: orders is not shared with ads")
 	ads.expectNoAccess()
 
 	t.Log("a revocation while a host is down")
