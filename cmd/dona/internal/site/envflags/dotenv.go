@@ -14,6 +14,7 @@ const maxValue = 100 << 10
 var (
 	dotenvName    = regexp.MustCompile(`^[ \t]*(?:export[ \t]+)?([A-Za-z_]\w*)[ \t]*=`)
 	dotenvQuoted  = regexp.MustCompile(`^[ \t]*(?:"((?:[^"\\]|\\(?s:.))*)"|'((?:[^']|'\\'')*)')[ \t]*(?:#.*)?(?:\n|\z)`)
+	dotenvEscaped = regexp.MustCompile(`^[ \t]*'((?:[^']|\\')*)'[ \t]*(?:#.*)?(?:\n|\z)`)
 	dotenvComment = regexp.MustCompile(`[ \t]#.*`)
 	dotenvEscapes = strings.NewReplacer("\\\n", "", `\\`, `\`, `\"`, `"`, `\$`, `$`, "\\`", "`", `\n`, "\n", `\r`, "\r", `\t`, "\t")
 )
@@ -58,6 +59,9 @@ func cutValue(text string) (value, rest string, err error) {
 	if quoted := dotenvQuoted.FindStringSubmatch(text); quoted != nil {
 		value = dotenvEscapes.Replace(quoted[1]) + strings.ReplaceAll(quoted[2], `'\''`, "'") // one of them is empty
 		return value, text[len(quoted[0]):], nil
+	}
+	if quoted := dotenvEscaped.FindStringSubmatch(text); quoted != nil { // only Compose allows \' there
+		return strings.ReplaceAll(quoted[1], `\'`, "'"), text[len(quoted[0]):], nil
 	}
 	line, rest, _ := strings.Cut(text, "\n")
 	value = strings.TrimSpace(dotenvComment.ReplaceAllString(line, ""))

@@ -18,6 +18,8 @@ func TestDotenvValues(t *testing.T) {
 		`A=" a\n\"b\" \$\\ \d" # c`:   " a\n\"b\" $\\ \\d",
 		`A='\n # it'\''s'`:            `\n # it's`,
 		"A=\"one\n\n# two\nC=three\"": "one\n\n# two\nC=three",
+		`A='Let\'s go' # it's`:        "Let's go",
+		`A='C:\'`:                     `C:\`,
 		"A=old\nA=new":                "new",
 	} {
 		for _, newline := range []string{"\n", "\r\n", "\r"} {
