@@ -120,7 +120,7 @@ func TestTelemetry(t *testing.T) {
 	})
 	t.Run("unsupported values only warn", func(t *testing.T) {
 		c := otlptest.Start(t)
-		bad := map[string]string{"OTEL_EXPORTER_OTLP_PROTOCOL": "http/json", "OTEL_TRACES_EXPORTER": "zipkin, OTLP", "OTEL_RESOURCE_ATTRIBUTES": "team=a,oops,"}
+		bad := map[string]string{"OTEL_EXPORTER_OTLP_PROTOCOL": "thrift", "OTEL_TRACES_EXPORTER": "zipkin, OTLP", "OTEL_RESOURCE_ATTRIBUTES": "team=a,oops,"}
 		for name, value := range bad {
 			t.Setenv(name, value)
 		}

@@ -83,19 +83,22 @@ func (n notifying) OnCancel(f func()) { n.Context.(hop.CancelNotifier).OnCancel(
 // traced recognizes the private context key of package httptrace.
 var traced = httptrace.WithClientTrace(context.Background(), &httptrace.ClientTrace{})
 
-type inboundHeaderKey struct{}
+type forwardingKey struct{}
 
-// InboundHeader returns the header of the request that an Ingress is forwarding with ctx, or nil.
-// It must not be modified or kept.
-func InboundHeader(ctx context.Context) http.Header {
-	header, _ := ctx.Value(inboundHeaderKey{}).(http.Header)
-	return header
+// ForwardedHeader returns the header with which an Ingress forwards the request of ctx, or nil. It must
+// not be kept, and may be modified only while it is unsent.
+func ForwardedHeader(ctx context.Context) (header http.Header, unsent bool) {
+	x, found := ctx.Value(forwardingKey{}).(*forwarding)
+	if !found {
+		return nil, false
+	}
+	return x.proxied.Out.Header, x.hop.Endpoint.Address == ""
 }
 
 // Value creates the trace for informational responses only if a transport looks for it.
 func (x *forwarding) Value(key any) any {
-	if key == (inboundHeaderKey{}) {
-		return x.proxied.In.Header
+	if key == (forwardingKey{}) {
+		return x
 	}
 	if traced.Value(key) == nil || ingressrule.IsGRPC(&x.out) { // gRPC has no informational responses
 		return x.Context.Value(key)
@@ -106,8 +109,8 @@ func (x *forwarding) Value(key any) any {
 func (x *forwarding) inform(status int, header textproto.MIMEHeader) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	// The server sends 100 Continue itself, when the body is first read.
-	if w := x.hop.Inbound; !x.responded && status != http.StatusContinue {
+	// The server sends 100 Continue itself, when the body is first read. HTTP/1.0 has no such responses.
+	if w := x.hop.Inbound; !x.responded && status != http.StatusContinue && x.proxied.In.ProtoAtLeast(1, 1) {
 		copyEndToEnd(w.Header(), http.Header(header))
 		w.WriteHeader(status)
 		clear(w.Header())

@@ -4,8 +4,11 @@
 package otelenv
 
 import (
+	"cmp"
 	"fmt"
+	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -59,14 +62,38 @@ func (e *Env) HasEndpoint(signal string) bool {
 	return e.Get("OTEL_EXPORTER_OTLP_ENDPOINT") != "" || e.Get("OTEL_EXPORTER_OTLP_"+signal+"_ENDPOINT") != ""
 }
 
-// Protocol returns the OTLP protocol of a signal: grpc, the default, or http/protobuf.
+// Protocol returns the OTLP protocol of a signal: grpc or http/protobuf. The default is grpc, except
+// on the standard port for HTTP. A receiver of http/json also accepts http/protobuf.
 func (e *Env) Protocol(signal string) string {
 	for _, name := range []string{"OTEL_EXPORTER_OTLP_" + signal + "_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL"} {
-		if values := e.values(name, "grpc", "http/protobuf"); len(values) > 0 {
-			return values[0]
+		if values := e.values(name, "grpc", "http/protobuf", "http/json"); len(values) > 0 {
+			return strings.Replace(values[0], "json", "protobuf", 1)
 		}
 	}
+	endpoint := cmp.Or(e.Get("OTEL_EXPORTER_OTLP_"+signal+"_ENDPOINT"), e.Get("OTEL_EXPORTER_OTLP_ENDPOINT"))
+	if collector, err := url.Parse(strings.TrimSpace(endpoint)); err == nil && collector.Port() == "4318" {
+		return "http/protobuf"
+	}
 	return "grpc"
+}
+
+// SampledShare returns the share of new traces that OTEL_TRACES_SAMPLER samples. It is unknown for
+// a sampler that asks a server, such as jaeger_remote.
+func (e *Env) SampledShare() (share float64, known bool) {
+	sampler := strings.ToLower(strings.TrimSpace(e.Get("OTEL_TRACES_SAMPLER")))
+	switch strings.TrimPrefix(sampler, "parentbased_") {
+	case "", "always_on":
+		return 1, true
+	case "always_off":
+		return 0, true
+	case "traceidratio":
+		share, err := strconv.ParseFloat(strings.TrimSpace(e.Get("OTEL_TRACES_SAMPLER_ARG")), 64)
+		if err != nil || share < 0 || share > 1 {
+			return 1, true // as the specification requires
+		}
+		return share, true
+	}
+	return 0, false
 }
 
 // values returns the distinct supported items of a comma-separated variable.

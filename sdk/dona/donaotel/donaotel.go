@@ -7,7 +7,8 @@
 //	client, err := dona.Dial(ctx, target, telemetry.Option())
 //
 // Each pick is a span named dona.call, a child of the context's span. In a dona.Ingress whose
-// requests have no span, the parent is the one in the traceparent header. The attributes are:
+// requests have no span, the parent is the one in the traceparent header. Without that, the ingress
+// forwards the new trace if it is sampled. The attributes are:
 //
 //	dona.service         the service
 //	dona.variant         the endpoint's variant
@@ -114,8 +115,8 @@ func NewObserver(traces trace.TracerProvider, metrics metric.MeterProvider) (don
 	return &observer{tracer: traces.Tracer(scope), decisions: decisions, durations: durations}, nil
 }
 
-func (ob *observer) Decided(ctx context.Context, o dona.Observation) func(dona.Outcome, bool) {
-	ctx = inCallersTrace(ctx)
+func (ob *observer) Decided(request context.Context, o dona.Observation) func(dona.Outcome, bool) {
+	ctx := inCallersTrace(request)
 	d := &o.Decision
 	place := []attribute.KeyValue{attribute.String("dona.service", o.Service)}
 	if o.Err == nil {
@@ -139,6 +140,9 @@ func (ob *observer) Decided(ctx context.Context, o dona.Observation) func(dona.O
 		span.SetStatus(codes.Error, o.Err.Error())
 		span.End()
 		return nil
+	}
+	if !trace.SpanContextFromContext(ctx).IsValid() {
+		forwardNewTrace(request, span)
 	}
 	span.SetAttributes(attribute.String("dona.endpoint", o.Endpoint.ID))
 	if host, port, err := net.SplitHostPort(o.Endpoint.Address); err == nil {

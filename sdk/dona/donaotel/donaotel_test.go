@@ -186,7 +186,7 @@ func TestExporterSelection(t *testing.T) {
 	defer collector.Close()
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", collector.URL)
 	t.Setenv("OTEL_EXPORTER_OTLP_PROTOCOL", "HTTP/protobuf")
-	t.Setenv("OTEL_EXPORTER_OTLP_METRICS_PROTOCOL", "http/json") // ignored
+	t.Setenv("OTEL_EXPORTER_OTLP_METRICS_PROTOCOL", "http/json")
 	for exporter, want := range map[string]int{"NONE": 0, "otlp,unknown": 1} {
 		t.Setenv("OTEL_METRICS_EXPORTER", exporter)
 		telemetry, err := donaotel.Start(t.Context())

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"sync"
 
+	"github.com/dodona-project/dodona/internal/process/otelenv"
 	"github.com/dodona-project/dodona/internal/protocol"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -14,8 +15,17 @@ import (
 //
 // The zero value is empty. It is safe for concurrent use, and a nil *Units remembers nothing.
 type Units struct {
+	startsTraces bool    // a request with a unit gets a traceparent
+	sampledShare float64 // of those traces
+
 	mu       sync.Mutex
 	inFlight map[string]unitEntry
+}
+
+// NewUnits returns the Units of an application whose OTEL_* variables getenv reads.
+func NewUnits(getenv func(name string) string) *Units {
+	share, known := (&otelenv.Env{Get: getenv}).SampledShare()
+	return &Units{startsTraces: known, sampledShare: share}
 }
 
 type unitEntry struct {
@@ -38,10 +48,13 @@ func idsOf(header http.Header) (ids requestIDs) {
 	return ids
 }
 
-// begin remembers a request until end is called with the result.
+// begin remembers a request until end is called with the result. It may add to the header.
 func (u *Units) begin(header http.Header, unit string) requestIDs {
 	if u == nil {
 		return requestIDs{}
+	}
+	if unit != "" && u.startsTraces {
+		ensureTrace(header, u.sampledShare)
 	}
 	ids := idsOf(header)
 	u.mu.Lock()

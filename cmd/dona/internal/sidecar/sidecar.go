@@ -9,6 +9,8 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -58,8 +60,8 @@ func Open(c Config) (*Sidecar, error) {
 		http:   proxy.PortConfig{Client: c.Client, ShutdownTimeout: flushTimeout, Log: c.Log},
 		tcp:    tunnel.Config{DeadPeerTimeout: c.DeadPeerTimeout, ShutdownTimeout: flushTimeout, Log: c.Log},
 	}
-	if c.MTLS && len(c.Calls) > 0 {
-		s.http.Units = new(proxy.Units)
+	if c.MTLS && slices.ContainsFunc(c.Calls, func(call Call) bool { return !call.TCP }) {
+		s.http.Units = proxy.NewUnits(os.Getenv)
 	}
 	users := localport.NewUsers(localAddress(c.ForeignAddress))
 	for _, call := range c.Calls {

@@ -69,7 +69,7 @@ func logExportErrors(log *slog.Logger) {
 	limit := &rate.Sometimes{Interval: exportErrorInterval}
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
 		limit.Do(func() {
-			log.Warn("telemetry export failed; check OTEL_EXPORTER_OTLP_ENDPOINT and OTEL_EXPORTER_OTLP_PROTOCOL (default grpc)", "error", err)
+			log.Warn("telemetry export failed; check OTEL_EXPORTER_OTLP_ENDPOINT and OTEL_EXPORTER_OTLP_PROTOCOL", "error", err)
 		})
 	}))
 }
