@@ -9,8 +9,7 @@ import (
 	"time"
 )
 
-// exposureInterval is how often a healthy application's listeners are inspected again. The kernel
-// visits every socket of the machine for that.
+// exposureInterval is how often a healthy application's listeners are inspected again.
 const exposureInterval = time.Minute
 
 // exposureError means that other machines can reach the application without mTLS.
@@ -50,7 +49,10 @@ func (s *supervisor) exposedAddress(ctx context.Context) (exposed string, listen
 	own, _ := netip.ParseAddrPort(s.Endpoint.Address)
 	addresses := slices.DeleteFunc(listenAddresses(ctx, port), func(a netip.AddrPort) bool { return a == own })
 	for _, address := range addresses {
-		if !address.Addr().IsLoopback() {
+		if address.Addr().IsLoopback() {
+			continue
+		}
+		if s.Command == nil || !isUnrelated(address, s.Command.Process.Pid) {
 			return address.String(), true
 		}
 	}

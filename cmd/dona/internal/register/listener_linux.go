@@ -16,12 +16,28 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/dodona-project/dodona/internal/socket"
 )
 
 // foreignListener reports whether a TCP listener on port belongs to neither the process group
 // nor the descendants of pid. It returns false if it cannot inspect one of those.
 func foreignListener(port, pid int) bool {
 	return anyForeign(func() map[string]bool { return listeners(port) }, pid)
+}
+
+// isUnrelated reports whether another program listens on one particular address, while the command
+// with the given pid has the same port on loopback. The other could be a container's proxy otherwise.
+func isUnrelated(address netip.AddrPort, pid int) bool {
+	where := func(matches func(netip.AddrPort) bool) func() map[string]bool {
+		return func() map[string]bool { return listenersWhere(int(address.Port()), matches) }
+	}
+	there := where(func(a netip.AddrPort) bool { return a == address })
+	loopback := where(func(a netip.AddrPort) bool { return a.Addr().IsLoopback() })
+	if address.Addr().IsUnspecified() || len(there()) != 1 || len(loopback()) == 0 {
+		return false
+	}
+	return anyForeign(there, pid) && !anyForeign(loopback, pid)
 }
 
 // anyForeign is foreignListener for the sockets that list returns.
@@ -45,8 +61,8 @@ func anyForeign(list func() map[string]bool, pid int) bool {
 		}
 	}
 	// A process of the command may have closed its socket, or exited, before it was inspected.
-	for socket := range list() {
-		if sockets[socket] {
+	for name := range list() {
+		if sockets[name] {
 			return true
 		}
 	}
@@ -55,9 +71,15 @@ func anyForeign(list func() map[string]bool, pid int) bool {
 
 // listeners returns the sockets that listen on port, named as in /proc/PID/fd.
 func listeners(port int) map[string]bool {
+	return listenersWhere(port, func(netip.AddrPort) bool { return true })
+}
+
+func listenersWhere(port int, matches func(netip.AddrPort) bool) map[string]bool {
 	sockets := map[string]bool{}
-	for inode := range listeningOn(port) {
-		sockets["socket:["+inode+"]"] = true
+	for inode, address := range listeningOn(port) {
+		if matches(address) {
+			sockets["socket:["+inode+"]"] = true
+		}
 	}
 	return sockets
 }
@@ -71,6 +93,12 @@ func listenAddresses(_ context.Context, port string) []netip.AddrPort {
 // listeningOn returns the addresses of the sockets that listen on port, by inode.
 func listeningOn(port int) map[string]netip.AddrPort {
 	sockets := map[string]netip.AddrPort{}
+	if found, err := socket.Listeners(uint16(port)); err == nil { // a sandbox may forbid netlink
+		for inode, address := range found {
+			sockets[fmt.Sprint(inode)] = address
+		}
+		return sockets
+	}
 	addListeners(sockets, "/proc/net/tcp", port)
 	addListeners(sockets, "/proc/net/tcp6", port)
 	return sockets

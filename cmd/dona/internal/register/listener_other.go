@@ -12,6 +12,8 @@ import (
 // foreignListener cannot find the owner of a socket on this platform.
 func foreignListener(port, pid int) bool { return false }
 
+func isUnrelated(netip.AddrPort, int) bool { return false }
+
 // listenAddresses returns the addresses of this machine that accept connections on a port.
 func listenAddresses(ctx context.Context, port string) (open []netip.AddrPort) {
 	addresses, _ := net.InterfaceAddrs()
