@@ -68,7 +68,7 @@ func (s *Service) deny(err error) {
 // setDenial reports whether the caller had access until now.
 func (s *Service) setDenial(why string) bool {
 	var err error = &accessError{denied: &decide.DeniedError{Service: s.name}, why: why}
-	s.calls.Denied.Store(true)
+	s.calls.SetDenied(true)
 	return s.denial.Swap(&err) == nil
 }
 
@@ -87,7 +87,7 @@ func (s *Service) dropRoutes() {
 // admit ends a denial, once the held snapshot is in use again. Only the watch calls it.
 func (s *Service) admit() {
 	if s.denial.Swap(nil) != nil {
-		s.calls.Denied.Store(false)
+		s.calls.SetDenied(false)
 		s.client.opts.Log.Info("access restored", "service", s.name)
 		s.saveSoon()
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/client/cache"
 	"github.com/dodona-project/dodona/internal/process/backoff"
+	"github.com/dodona-project/dodona/internal/process/polling"
 )
 
 const (
@@ -32,11 +33,10 @@ func (s *Service) saveSoon() {
 // ends, beside the watch: a slow disk delays no decision.
 func (s *Service) keep(ctx context.Context) {
 	defer s.flush()
-	restore := time.Tick(restoreEvery)
 	for {
 		select {
 		case <-s.save:
-		case <-restore:
+		case <-polling.Next(restoreEvery):
 			if s.client.cache.isDefault() && s.unsaved.Load() == nil {
 				continue
 			}

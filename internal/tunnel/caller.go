@@ -175,7 +175,7 @@ func (c *Caller) connectPlain(ctx context.Context, address string) (remoteSide, 
 		peer.stop()
 		_ = conn.Close()
 	}
-	return remoteSide{plain{conn}, peer, release}, nil
+	return remoteSide{watched{plain{conn}, peer}, peer, release}, nil
 }
 
 // reportFailure blames the endpoint unless the cause is in this process.

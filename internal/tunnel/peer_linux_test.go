@@ -1,6 +1,7 @@
 package tunnel
 
 import (
+	"errors"
 	"io"
 	"net"
 	"testing"
@@ -121,6 +122,60 @@ func TestPeerWatch(t *testing.T) {
 				t.Fatal("the death was not noticed")
 			}
 		})
+	}
+}
+
+func (w *peerWatch) awaitRest(t *testing.T) {
+	t.Helper()
+	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
+		w.mu.Lock()
+		resting := w.resting
+		w.mu.Unlock()
+		if resting {
+			return
+		}
+	}
+	t.Fatal("a silent connection is still polled")
+}
+
+func TestARestingWatchNoticesADeath(t *testing.T) {
+	for name, after := range map[string]func(watched) error{
+		"silence":    func(watched) error { return nil },
+		"write":      func(s watched) error { return s.write(make([]byte, headerSize+1)) },
+		"half-close": watched.closeWrite,
+	} {
+		t.Run(name, func(t *testing.T) {
+			long(t)
+			own, peer := connect(t)
+			w := watchPeer(own, MinDeadPeerTimeout)
+			defer w.stop()
+			dead := make(chan struct{})
+			w.onDeath(func() { close(dead) })
+			w.awaitRest(t)
+			die(t, peer)
+			begin := time.Now()
+			must(t, after(watched{plain{own}, w}))
+			select {
+			case <-dead:
+				t.Logf("noticed after %.1f s", time.Since(begin).Seconds())
+			case <-time.After(patience):
+				t.Fatal("the death was not noticed")
+			}
+		})
+	}
+}
+
+func TestAResetIsNoDeath(t *testing.T) {
+	long(t)
+	own, peer := connect(t)
+	w := watchPeer(own, MinDeadPeerTimeout)
+	defer w.stop()
+	remove := w.onDeath(func() { t.Error("a peer that has reset the connection counts as dead") })
+	defer remove()
+	w.awaitRest(t)
+	plain{peer}.reset()
+	if _, err := own.Read(make([]byte, 1)); !errors.Is(err, unix.ECONNRESET) {
+		t.Errorf("the read has returned %v", err)
 	}
 }
 

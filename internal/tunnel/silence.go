@@ -33,6 +33,14 @@ type silence struct {
 	longest    time.Duration // of the silences that have ended
 }
 
+// resume continues after a time without polls. If keepalives are unanswered, the silence has already begun.
+func (s *silence) resume(now socketStatus) {
+	*s = silence{interval: s.interval, heard: now}
+	if now.probes > 0 {
+		s.polls = int(now.sinceReply / s.interval)
+	}
+}
+
 // missedProbes exceeds two, because the pause between the peer's probes may double too.
 const missedProbes = 3
 

@@ -12,10 +12,6 @@ const (
 	// tcpRTOMaxMS limits the pause between retransmissions and between window probes. Linux has it since 6.15.
 	tcpRTOMaxMS   = 44
 	defaultRTOMax = 2 * time.Minute
-
-	// maxKeepAlives is the most that Linux allows. The kernel must not give up before a peerWatch
-	// does, which could not tell that from a reset by the peer.
-	maxKeepAlives = 127
 )
 
 // control does nothing if the socket is closed.
@@ -34,13 +30,12 @@ func setOption(fd, name int, value int64) {
 
 // probePeer makes the kernel probe a silent peer several times within the timeout. It reports whether
 // statusOf shows the results. Package net has already enabled keepalives.
-func probePeer(conn net.Conn, timeout time.Duration) (observable bool) {
-	idle, interval := keepAliveFor(timeout)
+func probePeer(conn net.Conn, c net.KeepAliveConfig) (observable bool) {
 	control(conn, func(fd int) {
-		setOption(fd, unix.TCP_KEEPIDLE, int64(idle/time.Second))
-		setOption(fd, unix.TCP_KEEPINTVL, int64(interval/time.Second))
-		setOption(fd, unix.TCP_KEEPCNT, maxKeepAlives)
-		setOption(fd, tcpRTOMaxMS, min(idle, defaultRTOMax).Milliseconds())
+		setOption(fd, unix.TCP_KEEPIDLE, int64(c.Idle/time.Second))
+		setOption(fd, unix.TCP_KEEPINTVL, int64(c.Interval/time.Second))
+		setOption(fd, unix.TCP_KEEPCNT, int64(c.Count))
+		setOption(fd, tcpRTOMaxMS, min(c.Idle, defaultRTOMax).Milliseconds())
 	})
 	return true
 }

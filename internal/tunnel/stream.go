@@ -65,6 +65,8 @@ func (t tunnel) close() {
 // writeFrame sends frame, whose first headerSize bytes it overwrites.
 func (t tunnel) writeFrame(kind frameType, frame []byte) error {
 	binary.BigEndian.PutUint32(frame, uint32(kind)<<24|uint32(len(frame)-headerSize))
+	t.peer.beginWrite()
+	defer t.peer.endWrite()
 	return t.records.writeThrough(t.secure, frame)
 }
 

@@ -22,7 +22,12 @@ type place struct{ id, address, region string }
 
 // SetRules applies a new snapshot. Streams that leave the caller's boundary are closed without a
 // grace period, as when an exception ends.
-func (s *Set) SetRules(rules *Rules) { s.rules.Store(rules) }
+func (s *Set) SetRules(rules *Rules) {
+	s.rules.Store(rules)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.arm()
+}
 
 // Audited reports whether the hosts need to know where every call goes. A stale snapshot may lack
 // boundaries that exist by now.

@@ -29,8 +29,8 @@ func Refused(err error) bool {
 	return err != nil && (strings.Contains(err.Error(), "connection refused") || strings.Contains(err.Error(), "actively refused"))
 }
 
-// Set holds the calls in flight to one service. A single timer, which runs only
-// while there are calls, enforces their timeouts and reports the open ones.
+// Set holds the calls in flight to one service. A single timer enforces their timeouts and reports
+// the open ones. It stops while all are settled streams, until a call or the rules change.
 type Set struct {
 	Service string
 	Grace   time.Duration // before streams on a withdrawn variant are closed; 0 = never
@@ -49,12 +49,11 @@ type Set struct {
 	published bool
 	draining  map[string]bool
 	withdrawn func(variant string) bool
+	denied    bool
 	previewed string // the canary of the running rollout
 
 	rules atomic.Pointer[Rules]
 
-	// Denied closes all streams, because the caller has lost its access to the service.
-	Denied atomic.Bool
 	// Starting means that an attempt to get the first snapshot has failed, but the disk cache may still apply.
 	Starting atomic.Bool
 	// Restricted means that a residency policy or a boundary applies to every call.
@@ -72,7 +71,12 @@ func (s *Set) Begin(c *Call) {
 		c.next.prev = c
 	}
 	s.head = c
-	if !s.armed {
+	s.arm()
+}
+
+// arm schedules a sweep if there is anything to inspect or to retract. The caller holds s.mu.
+func (s *Set) arm() {
+	if !s.armed && (s.head != nil || s.published) {
 		s.armed = true
 		time.AfterFunc(sweepEvery, s.sweep)
 	}
@@ -90,6 +94,15 @@ func (s *Set) remove(c *Call) {
 		c.next.prev = c.prev
 	}
 	c.prev, c.next = nil, nil
+	s.arm()
+}
+
+// SetDenied closes all streams while the caller has no access to the service.
+func (s *Set) SetDenied(denied bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.denied = denied
+	s.arm()
 }
 
 // Update applies a new snapshot: its draining endpoint IDs, its withdrawn variants and the variant
@@ -99,6 +112,7 @@ func (s *Set) Update(draining map[string]bool, withdrawn func(variant string) bo
 	defer s.mu.Unlock()
 	s.draining, s.withdrawn = draining, withdrawn
 	s.previewed = previewed
+	s.arm()
 	for c := s.head; c != nil && len(draining) > 0; c = c.next {
 		if draining[c.Endpoint] {
 			c.mu.Lock()
@@ -130,7 +144,7 @@ func (s *Set) sweep() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t := now()
-	open := openCalls{}
+	open, settled := openCalls{}, true
 	for c := s.head; c != nil; c = c.next {
 		c.mu.Lock()
 		if c.abortable() {
@@ -139,15 +153,23 @@ func (s *Set) sweep() {
 			}
 		}
 		s.addOpen(open, c, t)
+		settled = settled && c.settled(t)
 		c.mu.Unlock()
 	}
 	if len(open) > 0 || s.published {
 		s.Publish(s.Service, slices.Collect(maps.Values(open)))
 	}
 	s.published = len(open) > 0
-	if s.armed = s.head != nil; s.armed {
-		time.AfterFunc(sweepEvery, s.sweep)
+	s.armed = false
+	if !settled {
+		s.arm()
 	}
+}
+
+// settled reports whether c is an open stream for which the passing of time changes nothing.
+func (c *Call) settled(t time.Duration) bool {
+	isUntimedStream := c.established || c.StreamMethod && c.Timeout <= 0
+	return isUntimedStream && t-c.began >= openAfter && c.withdrawn.IsZero()
 }
 
 // overdue returns the reason to abort a call, or nil.
@@ -157,7 +179,7 @@ func (s *Set) overdue(c *Call, t time.Duration) error {
 	switch {
 	case mayBeStream && s.leavesBoundary(c):
 		return ErrOutsideBoundary
-	case mayBeStream && s.Denied.Load():
+	case mayBeStream && s.denied:
 		return ErrDenied
 	}
 	exempt := s.Grace <= 0 || c.Preview && c.Variant == s.previewed

@@ -43,6 +43,7 @@ func (r *Reporter) Close(ctx context.Context) error {
 	<-r.sent
 	r.relaying.Wait()
 	r.accountTimer.Stop()
+	r.openTimer.Stop()
 	r.cfg.Unsent.Close()
 	if bestEffort {
 		return nil

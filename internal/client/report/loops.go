@@ -140,6 +140,9 @@ func (r *Reporter) take() {
 	required := r.accountDue || len(full) > 0 || g.mark.lostCalls > r.account.last.lostCalls
 	r.urgent, r.accountDue, r.taken = false, false, time.Now()
 	r.scheduleAccount()
+	if len(r.open) > 0 {
+		r.openTimer.Reset(openRefresh)
+	}
 	r.unacked = r.unacked || g.items()+len(applied)+len(open) > 0
 	if !required && g.items()+len(applied)+len(open)+len(uses)+len(problems)+len(rehearsals) == 0 {
 		r.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-// openRefresh overrides a longer report interval while calls are open, because a
+// openRefresh is the longest time between batches while calls are open, because a
 // host forgets them after 10 s.
 const openRefresh = 5 * time.Second
 
@@ -44,6 +44,20 @@ func (r *Reporter) Open(service string, calls []*donav1.OpenCalls) {
 	} else if wasOpen {
 		r.open[service] = openList{calls: []*donav1.OpenCalls{{Service: service, Variant: last.calls[0].Variant}}}
 	}
+	r.announceOpen(service)
+}
+
+// repeatOpen is called by r.openTimer.
+func (r *Reporter) repeatOpen() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for service := range r.open {
+		r.announceOpen(service)
+	}
+}
+
+// announceOpen has a batch sent for the open calls of a service. The caller holds r.mu.
+func (r *Reporter) announceOpen(service string) {
 	if !r.delay.services[service] {
 		r.next.prompt = true
 		r.urgent = r.urgent || time.Since(r.taken) >= openRefresh

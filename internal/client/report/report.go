@@ -96,6 +96,7 @@ type Reporter struct {
 	bounded      int              // how many of them have boundaries
 	accountDue   bool             // send a batch even if it is empty
 	accountTimer *time.Timer
+	openTimer    *time.Timer
 
 	// Used only by the sender.
 	account     account
@@ -142,6 +143,7 @@ func New(cfg Config) *Reporter {
 	r.through = r.started
 	r.account = account{id: r.newID(), started: r.started}
 	r.accountTimer = time.AfterFunc(accountEvery, r.accountOverdue)
+	r.openTimer = time.AfterFunc(openRefresh, r.repeatOpen)
 	r.sendCtx, r.sendCancel = context.WithCancelCause(context.Background())
 	go r.fold()
 	go r.send()

@@ -52,6 +52,13 @@ func sidecarJob() (rows []row, err error) {
 			return nil, err
 		}
 	}
+	if selected.MatchString(silentLoad) {
+		silent, err := s.silentRows()
+		if err != nil {
+			return nil, err
+		}
+		quiet = append(quiet, silent...)
+	}
 	for _, load := range sidecarLoads {
 		if !selected.MatchString(load.name) {
 			continue

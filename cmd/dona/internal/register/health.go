@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/process/backoff"
+	"github.com/dodona-project/dodona/internal/process/polling"
 )
 
 const (
@@ -127,7 +128,7 @@ func (s *supervisor) watchHealth(ctx context.Context, changes chan<- healthChang
 		if healthy {
 			threshold = s.Health.Failures
 		}
-		for streak := 0; streak < threshold && backoff.Sleep(ctx, s.Health.Interval) == nil; {
+		for streak := 0; streak < threshold && backoff.Sleep(ctx, polling.Until(s.Health.Interval)) == nil; {
 			streak++
 			if err = s.Health.check(ctx, s.appAddress()); (err == nil) == healthy {
 				streak = 0

@@ -51,6 +51,7 @@ func (t *transport) dial(ctx context.Context, address string) (*conn, error) {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: fmt.Errorf("cannot register the socket; check the open file limit: %w", syscall.EMFILE)}
 	}
 	c := &conn{Conn: adopted, stream: adopted, address: address, abort: func() { _ = adopted.Close() }}
+	adopted.OnHangup(t.sweepSoon)
 	if t.handshaker == nil {
 		return c, nil
 	}

@@ -4,14 +4,15 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/dodona-project/dodona/internal/client/hop"
 )
 
 const (
-	maxIdle       = 1024 // connections per endpoint
-	sweepInterval = time.Second
+	maxIdle    = 1024        // connections per endpoint
+	sweepDelay = time.Second // lets one sweep cover many events
 )
 
 var epoch = time.Now()
@@ -28,9 +29,11 @@ type transport struct {
 	handshaker  *hop.Handshaker // nil = plaintext
 	dialer      hop.DialFunc    // nil = that of package net
 
-	mu      sync.Mutex
-	idle    map[string][]*conn
-	sweeper *time.Timer // nil while idle is empty
+	mu     sync.Mutex
+	idle   map[string][]*conn
+	expiry *time.Timer // for the oldest idle connection; nil until there has been one
+
+	sweepDue atomic.Bool
 }
 
 var (
@@ -77,9 +80,19 @@ func (t *transport) put(c *conn) {
 		return
 	}
 	t.idle[c.address] = append(list, c)
-	if t.sweeper == nil {
-		t.sweeper = time.AfterFunc(sweepInterval, func() { t.closeIdle(t.expired) })
+	t.sweepSoon()
+}
+
+// sweepSoon is called when a connection becomes idle or is closed at either end. It takes no lock.
+func (t *transport) sweepSoon() {
+	if !t.sweepDue.Load() && !t.sweepDue.Swap(true) {
+		time.AfterFunc(sweepDelay, t.sweep)
 	}
+}
+
+func (t *transport) sweep() {
+	t.sweepDue.Store(false)
+	t.closeIdle(t.expired)
 }
 
 // CloseIdleConnections closes the connections that are not in use.
@@ -89,6 +102,8 @@ func (t *transport) CloseIdleConnections() { t.closeIdle(func(*conn) bool { retu
 func (t *transport) closeIdle(selected func(*conn) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	now := time.Since(epoch)
+	oldest := now
 	for address, list := range t.idle {
 		t.idle[address] = slices.DeleteFunc(list, func(c *conn) bool {
 			unusable := selected(c) || !c.usable(false)
@@ -99,12 +114,14 @@ func (t *transport) closeIdle(selected func(*conn) bool) {
 		})
 		if len(t.idle[address]) == 0 {
 			delete(t.idle, address)
+		} else {
+			oldest = min(oldest, t.idle[address][0].idleSince)
 		}
 	}
+	if t.expiry != nil {
+		t.expiry.Stop()
+	}
 	if len(t.idle) > 0 {
-		t.sweeper.Reset(sweepInterval)
-	} else if t.sweeper != nil {
-		t.sweeper.Stop()
-		t.sweeper = nil
+		t.expiry = time.AfterFunc(max(t.idleTimeout-(now-oldest), sweepDelay), t.sweep)
 	}
 }
