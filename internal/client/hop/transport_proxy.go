@@ -113,7 +113,11 @@ func (c ProxyConfig) http2Pools(config *tls.Config) http.RoundTripper {
 	return newHTTP2Pools(func(idle time.Duration) http.RoundTripper { return c.http2Pool(dialEndpoint, config, idle) })
 }
 
-func (c ProxyConfig) http2Pool(dial DialFunc, config *tls.Config, idleTimeout time.Duration) *http.Transport {
+func (c ProxyConfig) http2Pool(dial DialFunc, config *tls.Config, idleTimeout time.Duration) http.RoundTripper {
+	return newSharedHTTP2(func() *http.Transport { return c.http2Transport(dial, config, idleTimeout) })
+}
+
+func (c ProxyConfig) http2Transport(dial DialFunc, config *tls.Config, idleTimeout time.Duration) *http.Transport {
 	if config != nil {
 		config = config.Clone()
 		config.NextProtos = []string{"h2"}
@@ -130,6 +134,7 @@ func (c ProxyConfig) http2Pool(dial DialFunc, config *tls.Config, idleTimeout ti
 		}
 		return sockets.AdoptHTTP2(conn), nil
 	}
+	http2.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: StreamWindow, MaxReceiveBufferPerConnection: ConnectionWindow}
 	http2.Protocols = &http.Protocols{}
 	http2.Protocols.SetHTTP2(config != nil)
 	http2.Protocols.SetUnencryptedHTTP2(config == nil)

@@ -57,6 +57,11 @@ func (s *Server) serveRequest(rw http.ResponseWriter, r *http.Request) {
 		w.reject(http.StatusServiceUnavailable, "overloaded", "too many requests in progress\n")
 		return
 	}
+	if uploads && r.ProtoMajor == 2 {
+		body := &unreadBody{ReadCloser: r.Body, stream: rw, stalled: &s.stalled}
+		r.Body = body
+		defer body.detach()
+	}
 	router := s.routerFor(r.Host)
 	if router == nil {
 		w.rejectRemovedSite()
@@ -137,8 +142,8 @@ type response struct {
 	grpc    bool
 	start   time.Time
 
-	fromMonitor bool  // a scrape or a probe of a joined listener, or the last request of dona ship
-	headerBytes int64 // counted in Server.headerBytes
+	fromMonitor bool // a scrape or a probe of a joined listener, or the last request of dona ship
+	charge      streamCharge
 
 	compressor *compressor // nil if the body is forwarded unchanged
 
@@ -200,7 +205,7 @@ func (w *response) Write(p []byte) (int, error) {
 // send writes to the client.
 func (w *response) send(p []byte) (int, error) {
 	if w.request.ProtoMajor == 2 {
-		defer startStallTimer(w.ResponseWriter, w.server.config.ClientTimeout).stop()
+		defer w.server.stalled.watch(w.ResponseWriter, w.server.config.ClientTimeout).stop()
 		w.unflushed = true
 	}
 	n, err := w.ResponseWriter.Write(p)
@@ -219,7 +224,7 @@ func (w *response) FlushError() error {
 		w.compressor.stopCollecting()
 	}
 	if w.unflushed { // flow control does not apply to headers
-		defer startStallTimer(w.ResponseWriter, w.server.config.ClientTimeout).stop()
+		defer w.server.stalled.watch(w.ResponseWriter, w.server.config.ClientTimeout).stop()
 		w.unflushed = false
 	}
 	return http.NewResponseController(w.ResponseWriter).Flush()
@@ -253,9 +258,7 @@ func (w *response) finish() {
 	if w.compressor != nil {
 		w.compressor.release()
 	}
-	if w.headerBytes > 0 {
-		s.headerBytes.Add(-w.headerBytes)
-	}
+	w.charge.release()
 	if !w.complete && result.Reason == "" {
 		result.Reason = "client_closed" // a write failed
 	}
@@ -266,6 +269,9 @@ func (w *response) finish() {
 	s.metrics.observe(w, elapsed)
 	if s.accessLog != nil {
 		s.logAccess(w, elapsed)
+	}
+	if s.stalled.shed.Load() && s.stalled.shed.Swap(false) {
+		s.warn("reset stalled HTTP/2 streams, whose unread data takes too much memory")
 	}
 	switch result.Reason {
 	case "overloaded":

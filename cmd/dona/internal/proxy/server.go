@@ -25,6 +25,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/proxy/endpoint"
 	"github.com/dodona-project/dodona/cmd/internal/certfile"
 	"github.com/dodona-project/dodona/internal/client"
+	"github.com/dodona-project/dodona/internal/client/hop"
 	"github.com/dodona-project/dodona/internal/ingress"
 	"github.com/dodona-project/dodona/internal/process/logqueue"
 	"github.com/dodona-project/dodona/sdk/dona"
@@ -73,6 +74,7 @@ type Server struct {
 	accessLog *logqueue.Queue // nil = none
 	warnings  *rate.Limiter
 	buffers   bodyBuffers
+	stalled   stalledStreams
 
 	members    map[string]*Server // the servers of Join, by service
 	membership *membership        // nil unless this is one of them
@@ -84,6 +86,7 @@ type Server struct {
 
 	inFlight    atomic.Int64
 	headerBytes atomic.Int64 // of the HTTP/2 requests in flight
+	extraBytes  atomic.Int64 // of the streams beyond the ordinaryStreams of each connection
 	stopping    atomic.Bool  // responses close their connection
 	unready     atomic.Bool
 	advised     atomic.Bool // --trusted-proxy has been suggested
@@ -142,10 +145,15 @@ func (s *Server) Serve(ctx context.Context, public net.Listener, admin, redirect
 	server.BaseContext = func(net.Listener) context.Context { return running }
 	server.ConnState = trackIdle
 	server.ConnContext = s.connContext
-	// By default, one upload that its endpoint does not read uses up the connection's window.
-	server.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 1 << 20, MaxReceiveBufferPerConnection: 4<<20 - 1}
-	// A Go client holds a buffer of this size for each open stream, and 512 KiB by default.
-	server.HTTP2.MaxReadFrameSize = 16 << 10
+	server.HTTP2 = &http.HTTP2Config{
+		MaxConcurrentStreams:          max(s.config.MaxConnections, ordinaryStreams),
+		MaxReceiveBufferPerStream:     hop.StreamWindow,
+		MaxReceiveBufferPerConnection: hop.ConnectionWindow, // stalledStreams limits the memory
+		MaxReadFrameSize:              16 << 10,             // a Go client holds such a buffer for each stream, and 512 KiB by default
+	}
+	if s.besideApplication {
+		server.MaxHeaderValueCount = maxHeaderBytes // only the size is limited
+	}
 	server.Protocols = &http.Protocols{}
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetHTTP2(s.config.Secure() || s.inbound != nil)
@@ -206,7 +214,7 @@ func (s *Server) Serve(ctx context.Context, public net.Listener, admin, redirect
 // connContext adds to the context of a connection's requests.
 func (s *Server) connContext(ctx context.Context, conn net.Conn) context.Context {
 	if s.inbound == nil {
-		return ctx
+		return context.WithValue(ctx, streamCountKey{}, new(atomic.Int64))
 	}
 	return context.WithValue(ctx, originKey{}, &clientOf(conn).origin)
 }

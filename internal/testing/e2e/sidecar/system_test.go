@@ -91,7 +91,7 @@ func (s *system) listen() net.Listener {
 // serveHTTP serves HTTP/1.1 and plaintext HTTP/2.
 func (s *system) serveHTTP(handler http.HandlerFunc) (*http.Server, string) {
 	l := s.listen()
-	server := &http.Server{Handler: handler, Protocols: &http.Protocols{}}
+	server := &http.Server{Handler: handler, Protocols: &http.Protocols{}, MaxHeaderValueCount: 1000}
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetUnencryptedHTTP2(true)
 	s.Cleanup(func() { _ = server.Close() })
