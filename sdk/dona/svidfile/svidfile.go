@@ -128,11 +128,15 @@ func (s *Source) GetX509BundleForTrustDomain(domain spiffeid.TrustDomain) (*x509
 
 func (s *Source) watch(ctx context.Context) {
 	var said string
+	var files stamps
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-polling.Next(s.options.Every):
+		}
+		if files.unchanged(s.at) && said == "" {
+			continue
 		}
 		err := s.look()
 		switch {

@@ -65,7 +65,7 @@ func (h Health) check(ctx context.Context, address string) error {
 
 func (h Health) probe(ctx context.Context, address string) error {
 	if h.URL == "" {
-		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+		conn, err := (&net.Dialer{KeepAlive: -1}).DialContext(ctx, "tcp", address)
 		if err == nil {
 			_ = conn.Close()
 		}
