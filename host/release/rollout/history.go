@@ -12,6 +12,8 @@ import (
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/release/callcounts"
 	"github.com/dodona-project/dodona/host/release/records"
+	"github.com/dodona-project/dodona/host/release/summary"
+	"github.com/dodona-project/dodona/host/release/verdict"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -38,11 +40,12 @@ func publicSpec(spec *donav1.StartRolloutRequest) *donav1.StartRolloutRequest {
 
 // archive keeps a copy of the service's ended rollout before its record is overwritten.
 func (c *Controller) archive(tx store.Tx, service string) error {
-	var r statev1.Rollout
-	if err := records.LoadOptional(tx, records.Key(service), &r); err != nil || r.Id == "" {
+	r := &statev1.Rollout{}
+	if err := records.LoadOptional(tx, records.Key(service), r); err != nil || r.Id == "" {
 		return err
 	}
-	series, err := callcounts.LoadSeries(tx, service, &r, c.o.WallClock(), 0)
+	r = withPromotion(r)
+	series, err := callcounts.LoadSeries(tx, service, r, c.o.WallClock(), 0)
 	if err != nil {
 		return err
 	}
@@ -51,11 +54,17 @@ func (c *Controller) archive(tx store.Tx, service string) error {
 	}
 	series.Complete = true // later traffic belongs to the next rollout
 	r.Usual = nil
-	r.Spec, r.Previous, r.AnalysisState, r.VerifyAfterUnix = publicSpec(r.Spec), nil, nil, 0
-	if err := store.Save(tx, records.HistoryKey(service, r.Id), &r); err != nil {
+	comparison := verdict.PlanOf(r.Spec).ComparisonQuery()
+	for i := range r.AnalysisState {
+		if i != comparison { // the summary reads that one
+			r.AnalysisState[i] = nil
+		}
+	}
+	r.Spec, r.Previous, r.VerifyAfterUnix = publicSpec(r.Spec), nil, 0
+	if err := store.Save(tx, records.HistoryKey(service, r.Id), r); err != nil {
 		return err
 	}
-	return saveSeries(tx, service, &r, series)
+	return saveSeries(tx, service, r, series)
 }
 
 func saveSeries(tx store.Tx, service string, r *statev1.Rollout, series *statev1.RolloutSeries) error {
@@ -116,7 +125,7 @@ func (c *Controller) Current(tx store.ReadTx, service string) (*donav1.RolloutDe
 	if version, err := store.Load(tx, records.Key(service), &r); err != nil || version == 0 {
 		return nil, err
 	}
-	return c.detail(tx, service, &r, true)
+	return c.detail(tx, service, &r, true, summary.Of)
 }
 
 // History returns the service's rollouts without their points, newest first.
@@ -136,7 +145,7 @@ func (c *Controller) History(tx store.ReadTx, service string) ([]*donav1.Rollout
 		if r.Id == "" || r.Id == current.Status.Id { // a reinstated rollout is in both places
 			continue
 		}
-		if past, err := c.detail(tx, service, &r, false); err == nil {
+		if past, err := c.detail(tx, service, &r, false, summary.Of); err == nil {
 			all = append(all, past)
 		} else if !errors.Is(err, store.ErrDamaged) {
 			return nil, err
@@ -162,7 +171,7 @@ func (c *Controller) Detail(tx store.ReadTx, service, id string) (*donav1.Rollou
 		return nil, refusal.New(refusal.NotFound, "rollout %s is not among the last %d of service %s", limits.Quote(id), keptRollouts, service)
 	}
 	series, seriesErr := callcounts.LoadSeries(tx, service, &r, c.o.WallClock(), displayDelay)
-	d, err := c.detail(tx, service, &r, current)
+	d, err := c.detail(tx, service, &r, current, summary.ForReport)
 	if err := cmp.Or(seriesErr, err); err != nil {
 		return nil, err
 	}
@@ -178,12 +187,12 @@ func (c *Controller) Detail(tx store.ReadTx, service, id string) (*donav1.Rollou
 	return d, nil
 }
 
-func (c *Controller) detail(tx store.ReadTx, service string, r *statev1.Rollout, current bool) (*donav1.RolloutDetail, error) {
+func (c *Controller) detail(tx store.ReadTx, service string, r *statev1.Rollout, current bool, summarize summarizer) (*donav1.RolloutDetail, error) {
 	s, err := stateOf(r)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", store.ErrDamaged, err)
 	}
-	status, err := c.statusOf(tx, service, r)
+	status, err := c.summarizedStatus(tx, service, r, withTestMessage(summarize))
 	return &donav1.RolloutDetail{
 		Status: status, Spec: publicSpec(r.Spec), Current: current, CanaryBasisPoints: s.trafficShare(),
 		StartedUnixMs: r.CreatedMs, EndedUnixMs: r.EndedMs, StepsStartedUnixMs: r.StepsStartedMs,

@@ -163,5 +163,6 @@ func nextRecord(old *statev1.Rollout, d Decision, counts Counts, wall, now time.
 	if r.EndedMs = 0; !n.Phase.Live() {
 		r.EndedMs = units.ToMS(now)
 	}
+	keepVerdict(old, r)
 	return r
 }

@@ -34,13 +34,10 @@ func (c *Controller) Status(tx store.ReadTx, service string) (*donav1.RolloutSta
 
 // statusOf accepts the current record or an ended one.
 func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollout) (*donav1.RolloutStatus, error) {
-	return c.summarizedStatus(tx, service, r, func(in summary.Input) *donav1.ReleaseSummary {
-		in.TestMessage = in.Status.Tests.GetMessage()
-		return summary.Of(in)
-	})
+	return c.summarizedStatus(tx, service, r, withTestMessage(summary.Of))
 }
 
-func (c *Controller) summarizedStatus(tx store.ReadTx, service string, r *statev1.Rollout, summarize func(summary.Input) *donav1.ReleaseSummary) (*donav1.RolloutStatus, error) {
+func (c *Controller) summarizedStatus(tx store.ReadTx, service string, r *statev1.Rollout, summarize summarizer) (*donav1.RolloutStatus, error) {
 	st, err := c.statusWithoutSummary(tx, service, r)
 	if err != nil {
 		return nil, err
@@ -53,7 +50,7 @@ func (c *Controller) summarizedStatus(tx store.ReadTx, service string, r *statev
 		failing := &donav1.Alert{Kind: donav1.Alert_KIND_SUCCESSOR_FAILING, Text: in.SuccessorAlarm, Variant: in.Replaced.GetFailingSuccessor()}
 		st.TypedAlarms = append(st.TypedAlarms, failing)
 	}
-	st.Summary = summarize(in)
+	st.Summary, st.Outcome = summarize(in), summary.Outcome(in)
 	return st, nil
 }
 

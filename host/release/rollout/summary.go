@@ -18,6 +18,16 @@ import (
 
 // This file collects the input of package summary.
 
+type summarizer = func(summary.Input) *donav1.ReleaseSummary
+
+// withTestMessage returns the summarizer for a person who has requested the status.
+func withTestMessage(summarize summarizer) summarizer {
+	return func(in summary.Input) *donav1.ReleaseSummary {
+		in.TestMessage = in.Status.Tests.GetMessage()
+		return summarize(in)
+	}
+}
+
 // summaryInput takes a rollout with the rest of its status. A corrupt record of the service must not
 // hide that status, so it only makes the summary less complete.
 func (c *Controller) summaryInput(tx store.ReadTx, r *statev1.Rollout, st *donav1.RolloutStatus) (summary.Input, error) {

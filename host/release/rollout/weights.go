@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/internal/units"
+	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/release/variants"
 	"github.com/dodona-project/dodona/host/release/verdict"
 	"github.com/dodona-project/dodona/host/store"
@@ -154,7 +155,11 @@ func (c *Controller) supersedeDeferred(tx store.Tx, actor, service string) (*sta
 		return nil, precondition("service", "%s has rollout %s in progress: abort it before setting weights", service, s.state.ID)
 	}
 	s.evidence.Op, s.evidence.OpReason = Supersede, "an operator set the weights directly"
-	return c.commit(tx, service, s, Step(s.state, s.evidence, s.now), actor)
+	ended, err := c.commit(tx, service, s, Step(s.state, s.evidence, s.now), actor)
+	if err != nil || ended.Promotion == nil {
+		return ended, err
+	}
+	return ended, store.Save(tx, records.Key(service), withPromotion(ended))
 }
 
 // canServe rejects a share for a variant that is quarantined or has no endpoint.

@@ -33,6 +33,8 @@ func (in *Input) progress() *finding {
 		return in.promotion()
 	case in.Rollout.GetId() == "":
 		return &finding{level: ok, headline: "no release is in progress"}
+	case in.Rollout.CancelledRollback != "":
+		return in.unfinishedRollback()
 	}
 	return &finding{
 		level: notice, variant: in.canary(), headline: "the release of " + in.canary() + " has ended without a verdict",

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -87,6 +88,17 @@ func TestProvenDifferenceBelowItsMarginIsNamed(t *testing.T) {
 			t.Errorf("%s\n%v", status.Reason, summary)
 		}
 		s.awaitSummary(0, "notice: v2 is live, but requests redirect more often than on v1")
+
+		s.setHealthy("v3", true)
+		s.sendTraffic(time.Minute, func() bool { return s.detail().Status.CanaryVariant != "v3" })
+		must(t, s.store.View(t.Context(), func(tx store.ReadTx) error {
+			past, err := s.rollouts.Detail(tx, web, status.Id)
+			const want = "v2 was promoted, but requests redirect more often than on v1"
+			if got := past.GetStatus().GetOutcome(); got != want || past.Current {
+				t.Errorf("after the next release, the outcome is %q, want %q", got, want)
+			}
+			return err
+		}))
 	})
 }
 
