@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"sort"
 	"strings"
 	"sync"
@@ -222,8 +223,11 @@ func fieldText(v any) string {
 	return printable(string(text))
 }
 
-// printable escapes what could move a terminal's cursor or forge a line. A tab
-// stays.
+// colorCode matches the escape sequences that only set a terminal's color or style.
+var colorCode = regexp.MustCompile(`\x1b\[[0-9;:]*m`)
+
+// printable removes colors, and escapes what could move a terminal's cursor or forge a line.
+// A tab stays.
 func printable(s string) string {
 	clean := true
 	for _, r := range s {
@@ -235,6 +239,7 @@ func printable(s string) string {
 	if clean {
 		return s
 	}
+	s = colorCode.ReplaceAllLiteralString(s, "")
 	var b strings.Builder
 	for i := 0; i < len(s); {
 		r, n := utf8.DecodeRuneInString(s[i:])

@@ -28,6 +28,7 @@ func TestLinesAreNeverTrusted(t *testing.T) {
 		{"a list", `[1,2]`, hclog.Info, "[1,2]", 0},
 		{"null", `null`, hclog.Info, "null", 0},
 		{"newline in the message", `{"@message":"a\nforged"}`, hclog.Info, `a\u000aforged`, 0},
+		{"colors", "\x1b[1;31mred\x1b[m", hclog.Info, "red", 0},
 		{"terminal escape", "\x1b[2Jx", hclog.Info, `\u001b[2Jx`, 0},
 		{"no UTF-8", "a\xffb", hclog.Info, `a\xffb`, 0},
 		{"right to left", "a\u202eb", hclog.Info, `a\u202eb`, 0},

@@ -2,7 +2,7 @@ package plugins
 
 import "fmt"
 
-// A Problem describes a plugin that is quarantined, or that is in use but does not run its
+// A Problem describes a plugin that is quarantined or rejected, or that is in use but does not run its
 // pinned version with its current settings.
 type Problem struct {
 	Plugin     ID
@@ -38,6 +38,8 @@ func (s *supervisor) problem() (text string, reloadable bool) {
 		return fmt.Sprintf("runs version %s, but its file %s", s.version, s.note), false
 	case s.current != nil && s.origin == SourceFile && s.note != "":
 		return fmt.Sprintf("runs version %s, but the pinned file %s", s.version, s.note), false
+	case s.failed.cause == "" && s.state == StateRejected:
+		return "is not running: " + s.reason, s.wanted && !s.unfound
 	case s.failed.cause == "":
 		return "", false
 	case s.current == nil:

@@ -266,6 +266,9 @@ func TestFilesThatAreNoPlugins(t *testing.T) {
 				if !strings.Contains(s.GetReason(), path) || !strings.Contains(s.GetReason(), tc.want) || s.GetSource() != "file" || s.GetPid() != 0 {
 					t.Errorf("status %v, want %q", s, tc.want)
 				}
+				if alarms := h.Alarms(); len(alarms) != 1 || !strings.Contains(alarms[0], path) {
+					t.Errorf("alarms: %q", alarms)
+				}
 				if named {
 					if m := h.Missing(); len(m) != 1 || m[0] != id {
 						t.Errorf("missing are %v", m)
