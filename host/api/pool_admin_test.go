@@ -167,8 +167,11 @@ func TestPagesOfProxies(t *testing.T) {
 	if slices.Sort(found); !slices.Equal(found, want) || search.PageToken != "" {
 		t.Errorf("filtered pages have %v, want %v", found, want)
 	}
-	if got, err := f.pools.ListProxies(ctx(t), &controlplanev1.ListProxiesRequest{Query: " 2.99:80"}); len(got.GetProxies()) != 1 || got.Proxies[0].Proxy.Host != "192.0.2.99" {
-		t.Errorf("search by address: %v, %v", got, err)
+	for _, query := range []string{" 2.99:80", "http://192.0.2.99:80"} {
+		got, err := f.pools.ListProxies(ctx(t), &controlplanev1.ListProxiesRequest{Query: query})
+		if len(got.GetProxies()) != 1 || got.Proxies[0].Proxy.Host != "192.0.2.99" {
+			t.Errorf("search for %q: %v, %v", query, got, err)
+		}
 	}
 	got, err := f.pools.ListProxies(ctx(t), &controlplanev1.ListProxiesRequest{Upstream: "nope"})
 	if err != nil || len(got.Proxies) != 0 {

@@ -50,7 +50,7 @@ func filterOf(req *controlplanev1.ListProxiesRequest, state controlplanev1.Proxy
 			return false
 		case state != 0 && s.State != state:
 			return false
-		case query != "" && !matchesQuery(s, query):
+		case query != "" && !matchesQuery(s, uses.avoided.Sites(s.Id), query):
 			return false
 		case req.Use == 0:
 			return true
@@ -82,7 +82,10 @@ func searchPage(all stock, matches func(*statev1.ProxyState) bool, at pagePlace,
 	return resp, page
 }
 
-func matchesQuery(s *statev1.ProxyState, query string) bool {
-	fields := []string{s.Id, net.JoinHostPort(s.Host, strconv.Itoa(int(s.Port))), s.EgressIp, s.Owner}
+// matchesQuery takes the sites that have banned the proxy, and a query in lower case.
+func matchesQuery(s *statev1.ProxyState, banning []string, query string) bool {
+	scheme := strings.TrimPrefix(protocolOf(s).String(), "PROTOCOL_")
+	address := scheme + "://" + net.JoinHostPort(s.Host, strconv.Itoa(int(s.Port)))
+	fields := slices.Concat([]string{s.Id, address, s.EgressIp, s.Owner, s.Upstream}, banning, s.DeniedSites)
 	return slices.ContainsFunc(fields, func(field string) bool { return strings.Contains(strings.ToLower(field), query) })
 }
