@@ -10,8 +10,10 @@ import (
 
 	"github.com/dodona-project/dodona/host/apply"
 	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/corruption"
 	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -38,10 +40,20 @@ func (s *flagsServer) ListFlags(ctx context.Context, req *donav1.ListFlagsReques
 	var states []*statev1.FlagState
 	reply, wall := &donav1.ListFlagsReply{}, s.c.Wall()
 	err := s.c.Store.View(ctx, func(tx store.ReadTx) (err error) {
-		if states, err = s.selectFlags(tx, req); err == nil {
-			reply.Flags, err = flags.Details(tx, states, wall)
+		if states, err = s.selectFlags(tx, req); err != nil {
+			return err
 		}
-		return err
+		if reply.Flags, err = flags.Details(tx, states, wall); err != nil {
+			return err
+		}
+		variants, err := service.LoadVariantAvailability(tx, s.c.Plane, req.Service)
+		if err != nil {
+			return corruption.Ignore(err) // the flags are still readable
+		}
+		for i, state := range states {
+			reply.Flags[i].UnavailableVariants = variants.Unavailable(state.Rule)
+		}
+		return nil
 	})
 	if err == nil && req.Flag != "" {
 		reply.Flags[0].Definition, reply.Flags[0].DefinitionJson = renderFlag(states[0].Rule, states[0].Info)

@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/summary"
 	"github.com/dodona-project/dodona/host/residency/regions"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -195,6 +196,11 @@ func briefStatus(reply *donav1.StatusReply) *donav1.ServiceSummary {
 		brief.Outage = reply.Health.Summary
 	}
 	summary := &donav1.ServiceSummary{Service: config.Service, Rollout: reply.Rollout, Traffic: reply.Traffic, Status: brief}
+	for _, f := range config.Flags {
+		if flagrule.IsSegment(f) {
+			summary.Segments++
+		}
+	}
 	addTCPBrief(summary, reply)
 	return summary
 }

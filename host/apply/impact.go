@@ -153,10 +153,38 @@ func previewFlag(c *donav1.SettingChange, old, next *donav1.FlagRule) {
 	}
 	for i, t := range next.Targeting {
 		if key := shape(t); len(earlier[key]) > 0 {
-			previewRule(c, fmt.Sprintf("match[%d]", i), earlier[key][0], t)
+			if !flagrule.Routes(next) || hasVariant(earlier[key][0]) || hasVariant(t) {
+				previewRule(c, fmt.Sprintf("match[%d]", i), earlier[key][0], t)
+			}
 			earlier[key] = earlier[key][1:]
 		}
 	}
+}
+
+// inEffect returns a flag as callers apply it, which is without its quarantined variants. f may be nil.
+func (t traffic) inEffect(f *donav1.FlagRule) *donav1.FlagRule {
+	if f == nil || len(t.quarantined) == 0 || !flagrule.Routes(f) {
+		return f
+	}
+	omit := func(variant *string) {
+		if slices.Contains(t.quarantined, *variant) {
+			*variant = ""
+		}
+	}
+	f = proto.CloneOf(f)
+	omit(&f.RolloutVariant)
+	for _, rule := range f.Targeting {
+		omit(&rule.Variant)
+		for _, share := range rule.Split {
+			omit(&share.Variant)
+		}
+	}
+	return f
+}
+
+func hasVariant(t *donav1.TargetingRule) bool {
+	ranges, _ := splitRanges(t)
+	return slices.ContainsFunc(ranges, func(r bucketRange) bool { return r.variant != "" })
 }
 
 // shape identifies a rule by its conditions, whatever their percentages.

@@ -44,11 +44,14 @@ func (s *setting) brief() string {
 }
 
 // ListChanges reports the values that an update adds and removes, for each attribute with
-// a long list. The hash in the brief text also shows values that move between conditions.
+// a list. The hash in the brief text also shows values that move between long lists.
 func ListChanges(old, next *donav1.FlagRule) (changes []string) {
+	if old == nil || next == nil {
+		return nil
+	}
 	var attributes []string
 	for _, condition := range slices.Concat(flagrule.AllConditions(old), flagrule.AllConditions(next)) {
-		if name := condition.GetAttribute(); old != nil && next != nil && flagrule.IsLong(condition) && !slices.Contains(attributes, name) {
+		if name := condition.GetAttribute(); isList(condition) && !slices.Contains(attributes, name) {
 			attributes = append(attributes, name)
 		}
 	}
@@ -64,6 +67,11 @@ func ListChanges(old, next *donav1.FlagRule) (changes []string) {
 		report("removes", before, after)
 	}
 	return changes
+}
+
+// isList reports whether a condition names users, or compares an attribute with several values.
+func isList(c *donav1.Condition) bool {
+	return c.GetAttribute() == flagrule.Unit || c.GetAttribute() != "" && len(c.Values) > 1
 }
 
 func listedValues(f *donav1.FlagRule, attribute string) map[string]bool {

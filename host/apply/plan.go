@@ -100,6 +100,7 @@ func (p *plan) warn(format string, args ...any) {
 // warnAboutFlag reports likely mistakes in a changed flag, which may be nil.
 func (p *plan) warnAboutFlag(f *donav1.FlagRule) {
 	p.result.Warnings = append(p.result.Warnings, flagrule.Warnings(f)...)
+	p.result.Warnings = append(p.result.Warnings, flagrule.QuarantineWarnings(f, p.base.traffic.quarantined)...)
 	if missing := slices.DeleteFunc(flagrule.Selects(f), p.base.traffic.hasEndpoints); flagrule.Routes(f) && len(missing) > 0 {
 		p.warn("flag %s routes to a variant without endpoints: %s", f.Flag, summarize(missing))
 	}
@@ -122,7 +123,7 @@ func (p *plan) compare(stored, desired *spec) {
 	record := func(path, action string) {
 		c := &donav1.SettingChange{Path: path, Action: action, Before: shownBefore[path].brief(), After: shownAfter[path].brief()}
 		c.Impact = ListChanges(have[path].flag(), want[path].flag())
-		previewFlag(c, have[path].flag(), want[path].flag())
+		previewFlag(c, p.base.traffic.inEffect(have[path].flag()), p.base.traffic.inEffect(want[path].flag()))
 		p.warnAboutFlag(want[path].flag())
 		p.result.Changes = append(p.result.Changes, c)
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/host/service/flags"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -25,12 +26,15 @@ func (p *Plane) Overview(tx store.ReadTx, service string) (*donav1.ServiceSummar
 	for _, cell := range head.Cells {
 		s.ServingEndpoints += cell.Live
 	}
-	var trafficErr error
+	var trafficErr, segmentsErr error
+	if s.Flags > 0 {
+		s.Segments, segmentsErr = flags.CountSegments(tx, service)
+	}
 	s.RecentQuarantines, err = p.recentQuarantines(tx, service)
 	if len(s.Weights) > 0 {
 		s.Traffic, trafficErr = p.Traffic(tx, service)
 	}
-	return s, cmp.Or(err, trafficErr)
+	return s, cmp.Or(err, trafficErr, segmentsErr)
 }
 
 // recentQuarantines omits old quarantines, because they never expire.

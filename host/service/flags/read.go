@@ -3,9 +3,11 @@ package flags
 import (
 	"cmp"
 	"fmt"
+	"strings"
 
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -68,4 +70,15 @@ func Rules(tx store.ReadTx, service string) ([]*donav1.FlagRule, error) {
 		rules[i] = state.Rule
 	}
 	return rules, err
+}
+
+// CountSegments counts a service's segments without reading their definitions.
+func CountSegments(tx store.ReadTx, service string) (segments uint32, err error) {
+	entries, err := tx.Scan(Index(service), 0, 0, 0)
+	for _, e := range entries {
+		if strings.HasPrefix(e.Member, flagrule.SegmentPrefix) {
+			segments++
+		}
+	}
+	return segments, err
 }

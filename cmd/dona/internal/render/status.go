@@ -347,7 +347,7 @@ func (s Style) Overview(replies []*donav1.ServiceSummary) []string {
 			}
 		}
 		t.add(Clean(r.GetService()), strconv.FormatUint(c.GetVersion(), 10), strconv.Itoa(int(c.GetEndpoints())),
-			strconv.Itoa(int(c.GetFlags())), orDefault(strings.Join(weights, ", "), "-"), rollout)
+			strconv.Itoa(int(c.GetFlags()-r.GetSegments())), orDefault(strings.Join(weights, ", "), "-"), rollout)
 	}
 	return append(t.lines(s), s.tcpOverview(replies)...)
 }

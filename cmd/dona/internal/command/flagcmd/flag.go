@@ -75,7 +75,7 @@ func setFlag(a *cliapp.App, c *cliapp.Conn, service, key string, edit flagEdit, 
 	warnAboutTypo(a, c, reply.Config, old, now)
 	warnAboutDefinition(a, now)
 	if flagrule.Routes(now) {
-		warnAboutRouting(a, now, reply.Config.Endpoints)
+		warnAboutRouting(a, now, reply.Config)
 		warnAboutXDS(a, reply.Warnings, key)
 	}
 	var details []string
@@ -134,6 +134,7 @@ func listCommand(a *cliapp.App, s subject) *cobra.Command {
 			details = slices.DeleteFunc(details, func(d *donav1.FlagDetail) bool { return findFlag(flags, d.Flag) == nil })
 			for _, f := range flags {
 				warnAboutDefinition(a, f)
+				warnAboutQuarantine(a, f, reply.GetConfig())
 			}
 			for _, warning := range flagrule.UnitWarnings(details) {
 				a.Warnf("%s", warning)

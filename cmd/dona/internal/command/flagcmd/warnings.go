@@ -77,9 +77,17 @@ func warnAboutDefinition(a *cliapp.App, f *donav1.FlagRule) {
 	}
 }
 
-func warnAboutRouting(a *cliapp.App, now *donav1.FlagRule, endpoints []*donav1.Endpoint) {
+func warnAboutQuarantine(a *cliapp.App, f *donav1.FlagRule, config *donav1.ConfigSnapshot) {
+	for _, warning := range flagrule.QuarantineWarnings(f, config.GetQuarantinedVariants()) {
+		a.Warnf("%s", warning)
+	}
+}
+
+func warnAboutRouting(a *cliapp.App, now *donav1.FlagRule, config *donav1.ConfigSnapshot) {
+	warnAboutQuarantine(a, now, config)
 	missing := slices.DeleteFunc(flagrule.Selects(now), func(variant string) bool {
-		return slices.ContainsFunc(endpoints, func(e *donav1.Endpoint) bool { return e.Variant == variant })
+		hasEndpoint := slices.ContainsFunc(config.Endpoints, func(e *donav1.Endpoint) bool { return e.Variant == variant })
+		return hasEndpoint || slices.Contains(config.QuarantinedVariants, variant)
 	})
 	if len(missing) > 0 {
 		a.Warnf("flag %s routes to a variant without endpoints: %s. To return a value instead, delete the flag and create it with --type",
