@@ -23,8 +23,21 @@ function result(rule: FlagRule, variant?: string) {
   return json.length > 60 ? `${json.slice(0, 60)}…` : json;
 }
 
+/** The variants of a routing flag that nobody gets, with the host's reasons. */
+export type Unavailable = FlagDetail["unavailable_variants"];
+
+const describeUnavailable = (unavailable: Unavailable = {}) =>
+  Object.entries(unavailable).map(([variant, reason]) => `Nobody gets ${variant}, which ${reason}`);
+
 /** Summarizes what a flag serves. It only counts the rules, because the host alone formats them. */
-export function served(rule: FlagRule, enabled: boolean) {
+export function served(rule: FlagRule, enabled: boolean, unavailable: Unavailable = {}) {
+  if (!enabled) return defined(rule, false);
+  const hasPercentage = !Object.hasOwn(unavailable, rule.rollout_variant ?? "");
+  const effective = hasPercentage ? rule : { ...rule, rollout_percent: 0, rollout_fraction: 0 };
+  return [defined(effective, true), ...describeUnavailable(unavailable)].join(". ");
+}
+
+function defined(rule: FlagRule, enabled: boolean) {
   const rules = rule.targeting && plural(rule.targeting.length, "rule");
   if (isSegment(rule.flag)) return rules ?? "No rules";
   const points = 100 * num(rule.rollout_percent) + num(rule.rollout_fraction);

@@ -48,6 +48,7 @@ export function duration(ms: number) {
 }
 
 export const clock = (ms: Numeric) => new Date(num(ms)).toTimeString().slice(0, 8);
+export const clockUTC = (ms: Numeric) => new Date(num(ms)).toISOString().slice(11, 19);
 export const day = (ms: Numeric) => new Date(num(ms)).toDateString().slice(4, 10).replace(" 0", " ");
 
 /** Escapes control characters, including those that would reverse the text after a route's name. */

@@ -173,6 +173,10 @@ step("forgets a missing caller whose rules are outdated", async () => {
   await confirm("Forget");
   assert.equal(JSON.parse(await dona(`caller list --json ${onOther}`)).callers?.length ?? 0, 0);
   await until(async () => !/is missing/.test(await alarmsOf(onOther)));
+  await open("audit?service=@host");
+  await page.getByLabel("Event type").selectOption("Residency");
+  await page.locator(".timeline").getByText("Plugin").first().waitFor({ state: "detached" });
+  await sees("Missing callers forgotten");
 });
 
 step("adopts a lost store through dona ui, also after the host has restarted", async () => {

@@ -179,6 +179,22 @@ step("shows why a proxy is avoided, where and until when, and not in green", asy
   await field("State").selectOption("All states");
 });
 
+step("filters proxies by a site that bans them, an upstream, or an address as the CLI prints it", async () => {
+  const [printed] = new RegExp(`\\w+://${acme[3]}`).exec(await dona("pool proxies"));
+  for (const [query, expected] of [
+    ["shop.test", acme.slice(0, 2)],
+    ["acme", acme],
+    [printed, [acme[3]]],
+  ]) {
+    await field("Filter proxies").fill(query);
+    await until(async () => {
+      assert.deepEqual(await proxiesShownAs(/Available|Banned/), expected.toSorted());
+      return true;
+    });
+  }
+  await field("Filter proxies").fill("");
+});
+
 /** Waits until the page, dona status and the proxies that get requests agree. */
 const expectAvailable = (addresses) =>
   until(async () => {

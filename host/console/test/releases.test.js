@@ -178,7 +178,7 @@ const states = {
   "deferred rollback": {
     stage: deferRollback,
     split: fresh,
-    actions: { "Cancel the rollback, and keep v2": ["SUPERSEDED", fresh] },
+    actions: { "Cancel the rollback, and keep v2": ["PROMOTED", fresh] },
   },
   "deferred abort": {
     async stage(r) {
@@ -189,7 +189,7 @@ const states = {
     split: fresh,
     actions: { "Cancel the abort, and keep v2": ["SUPERSEDED", fresh], "Roll back": deferred },
   },
-  superseded: {
+  "cancelled rollback": {
     async stage(r) {
       await deferRollback(r);
       await r.rollout("weights", "v2=100");

@@ -148,6 +148,16 @@ step("does not cover the time before the first region", async () => {
   await sees("only while a region is defined", card("Gaps"));
 });
 
+step("shows the period and the gaps in UTC, as the host's conclusion does", async () => {
+  const browser = await page.context().newCDPSession(page);
+  await browser.send("Emulation.setTimezoneOverride", { timezoneId: "Asia/Kolkata" });
+  const [response] = await Promise.all([page.waitForResponse("**/ListRecentFlows"), page.reload()]);
+  const minute = new Date(1000 * (await response.json()).to_unix).toISOString().slice(11, 16);
+  await sees(new RegExp(` to ${minute}:\\d\\d UTC, and is not signed`), card("Conclusion"));
+  await sees("When (UTC)", card("Gaps"));
+  await browser.detach();
+});
+
 step("begins with the boundary, and keeps its verdict while a caller runs", async () => {
   const beforeBoundary = Math.floor(Date.now() / 1000);
   await setRegion("eu-west", "eu", "127.0.0.0/8");

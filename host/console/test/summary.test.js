@@ -403,8 +403,12 @@ step("links to the report of an earlier release, which offers no action", async 
 
 step("shows the release's own tests and their message as text", async () => {
   const tests = {
-    regression_count: 101,
-    regressions: [`Cart > ${markup}`],
+    regression_count: 102,
+    regressions: [`Cart > ${markup}`, "Cart > tax, shipping"],
+    accepted: ["Cart > tax, shipping"],
+    skipped_count: 1,
+    skipped: ["Mail > send"],
+    skip_reason: markup,
     failing_count: 1,
     failing: ["Auth > legacy"],
     unmatched_count: 1,
@@ -423,13 +427,19 @@ step("shows the release's own tests and their message as text", async () => {
   assert.deepEqual(await card("Tests").locator("td").allTextContents(), [
     "Regressed",
     `Cart > ${markup}`,
-    "Fails on both",
-    "Auth > legacy",
+    "Accepted",
+    "Cart > tax, shipping",
     "Fails, and did not run on stable",
     "Cart > coupon",
+    "Fails on both",
+    "Auth > legacy",
     "Ambiguous name",
     "Cart > empty",
+    "Skipped",
+    "Mail > send",
   ]);
+  assert.equal(await card("Tests").locator(".badge.bad").count(), 2);
+  await sees(`First reason for skipping: ${markup}`, card("Tests"));
   await inspect("release-tests");
   await restore();
 });

@@ -83,7 +83,7 @@ function releaseStore() {
   confirmAction({
     title: "Release the store?",
     effect:
-      "All hosts send the store's configuration to clients, which lose whatever you have not restored: traffic splits, quarantines, flags, policies and the pool. A version that you rolled back can get traffic again. The host logs a warning for each problem that it finds.",
+      "All hosts send the store's configuration to clients, which lose whatever you have not restored, such as traffic splits, flags, policies and the pool. If no host has a copy of the rules, a version that you rolled back can get traffic again. A rollout that was in progress stays paused at 0% until you resume it. The host logs a warning for each problem that it finds.",
     verb: "Release",
     danger: true,
     askReason: true,

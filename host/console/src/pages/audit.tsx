@@ -30,18 +30,19 @@ function kindOptions(log: string) {
       ["pool.config,pool.routing,pool.upstream", "Configuration"],
       ["pool.import,pool.proxy,pool.drain", "Proxies"],
       ["pool.extract", "Extractions"],
+      ["pool.forget", "Gateways and checkers"],
     ];
   if (log === "@host")
     return [
-      ["plugin.", "Plugins"],
+      ["plugin.,check.", "Plugins"],
       ["apitoken.,token.,svid.,ca.", "Credentials"],
-      ["region.,boundary.,residency.", "Residency"],
-      ["store.,audit.,attestation.", "Store and audit"],
+      ["region.,boundary.,residency.,caller.", "Residency"],
+      ["store.,audit.,attestation.,log.,clock.", "Store and audit"],
     ];
   return [
-    ["rollout.,weights.,quarantine.", "Rollouts"],
-    ["flag.set,flag.delete", "Flag changes"],
-    ["policy.,ingress.,shared.,service.", "Configuration"],
+    ["rollout.,weights.,quarantine.,variant.,difference.,tests.,preview.", "Rollouts"],
+    ["flag.set,flag.delete,flag.history.", "Flag changes"],
+    ["policy.,ingress.,shared.,service.,plaintext.,primary.", "Configuration"],
     ["artifact.,release.,deployment.", "Deployments"],
     ["endpoint.", "Endpoints"],
     ["call.,flag.exposure,xds.,stats.,residency.", "Traffic"],

@@ -2,7 +2,7 @@ import { type ApiError, call } from "../api";
 import type { FlagRule } from "../api.gen";
 import { confirmAction } from "../components/dialog";
 import { Badge, Facts } from "../components/layout";
-import { served } from "../flags";
+import { served, type Unavailable } from "../flags";
 import { usePermissions } from "../session";
 
 const currentRule = async (service: string, key?: string) =>
@@ -21,12 +21,14 @@ async function disable(service: string, key?: string, reason?: string, retries =
   );
 }
 
-export const positions = (flag: FlagRule) => ({
-  "When enabled": served(flag, true),
+export const positions = (flag: FlagRule, unavailable: Unavailable) => ({
+  "When enabled": served(flag, true, unavailable),
   "When disabled": served(flag, false),
 });
 
-function confirmToggle(service: string, flag: FlagRule) {
+type Props = { service: string; flag: FlagRule; unavailable: Unavailable };
+
+function confirmToggle({ service, flag, unavailable }: Props) {
   const disabled = !flag.disabled;
   const verb = disabled ? "Disable" : "Enable";
   confirmAction({
@@ -35,7 +37,7 @@ function confirmToggle(service: string, flag: FlagRule) {
     danger: disabled,
     askReason: true,
     effect: disabled ? "Its rules are kept, but no longer apply." : "Its rules apply to requests again immediately.",
-    children: <Facts items={positions(flag)} />,
+    children: <Facts items={positions(flag, unavailable)} />,
     async run(reason) {
       if (disabled) await disable(service, flag.flag, reason);
       else await call("SetFlag", { rule: { ...flag, service, disabled }, expected_version: flag.version, reason });
@@ -44,7 +46,8 @@ function confirmToggle(service: string, flag: FlagRule) {
   });
 }
 
-export function KillSwitch({ service, flag }: { service: string; flag: FlagRule }) {
+export function KillSwitch(props: Props) {
+  const { flag } = props;
   if (!usePermissions().change)
     return <Badge tone={flag.disabled ? "neutral" : "good"}>{flag.disabled ? "Disabled" : "Enabled"}</Badge>;
   return (
@@ -54,7 +57,7 @@ export function KillSwitch({ service, flag }: { service: string; flag: FlagRule 
       role="switch"
       aria-checked={!flag.disabled}
       aria-label={flag.flag}
-      onClick={() => confirmToggle(service, flag)}
+      onClick={() => confirmToggle(props)}
     />
   );
 }

@@ -86,11 +86,12 @@ function History(target: Target) {
 }
 
 function Details({ service, detail, rule }: { service: string; detail: FlagDetail; rule?: FlagRule }) {
+  const unavailable = detail.unavailable_variants;
   return (
-    <Card title="Details" actions={rule && <KillSwitch service={service} flag={rule} />}>
+    <Card title="Details" actions={rule && <KillSwitch service={service} flag={rule} unavailable={unavailable} />}>
       <Facts
         items={{
-          ...(rule && { State: rule.disabled ? "Disabled" : "Enabled", ...positions(rule) }),
+          ...(rule && { State: rule.disabled ? "Disabled" : "Enabled", ...positions(rule, unavailable) }),
           Owner: detail.info?.owner ?? "None",
           "Last change": detail.changed_unix_ms ? <Ago ms={detail.changed_unix_ms} /> : "Unknown",
           "Last use": detail.last_used_unix_ms ? <Ago ms={detail.last_used_unix_ms} /> : "None reported",
@@ -158,7 +159,7 @@ export function Flag({ service, flag }: Target) {
               </Card>
               <Details
                 service={service}
-                detail={{ ...detail, ...summary }}
+                detail={summary ?? detail ?? {}}
                 rule={status.data?.config?.flags?.find((f) => f.flag === flag)}
               />
             </div>

@@ -95,7 +95,7 @@ function Services({ rows, filtered }: { rows?: ServiceSummary[]; filtered: boole
           ({ stats = [] }) => errorRate(sum(stats.map((v) => v.errors)), sum(stats.map((v) => v.requests))),
           "number",
         ],
-        ["Flags", (s) => count(s.flags), "number"],
+        ["Flags", (s) => count(num(s.flags) - num(s.segments)), "number"],
         [
           "Traffic",
           (s) => s.traffic?.shares && <Split service={s.service} traffic={s.traffic} canary={liveCanary(s.rollout)} />,

@@ -1,4 +1,5 @@
-import type { PluginStatus } from "../api.gen";
+import { useLayoutEffect, useRef } from "preact/hooks";
+import type { PluginLogLine, PluginStatus } from "../api.gen";
 import { showDialog } from "../components/dialog";
 import { Ago, Badge, Card, Empty, Loaded, Page, type Tone } from "../components/layout";
 import { Table } from "../components/table";
@@ -15,25 +16,39 @@ const tones: Record<string, Tone> = {
 };
 const fullName = (plugin: PluginStatus) => `${plugin.kind}/${plugin.name}`;
 
+const formatLine = ({ unix_ms, level = "", text = "" }: PluginLogLine) =>
+  `${clock(unix_ms)}  ${level.toUpperCase().padEnd(5)}  ${text}`;
+
+function isBeingRead(area: HTMLTextAreaElement) {
+  const hasSelection = document.activeElement === area && area.selectionStart !== area.selectionEnd;
+  const hiddenBelow = area.scrollHeight - area.scrollTop - area.clientHeight;
+  return hasSelection || hiddenBelow > 2; // the heights are rounded
+}
+
+/** Follows the end of a log, except while a person reads it. */
+function LogLines({ lines }: { lines: PluginLogLine[] }) {
+  const ref = useRef<HTMLTextAreaElement>(null);
+  useLayoutEffect(() => {
+    const area = ref.current;
+    if (!area || isBeingRead(area)) return;
+    area.value = lines.map(formatLine).join("\n");
+    area.scrollTop = area.scrollHeight;
+  }, [lines]);
+  return (
+    <label>
+      Last 200 lines. They pause while you select text or scroll up.
+      <textarea ref={ref} class="output" readOnly />
+    </label>
+  );
+}
+
 function Logs({ plugin: { kind, name } }: { plugin: PluginStatus }) {
   const query = useQuery("TailPluginLogs", { kind, name, last: 200 });
   return (
     <Loaded query={query}>
       {(lines) =>
         lines.length ? (
-          <label>
-            Last 200 lines, newest first
-            <textarea
-              class="output"
-              readOnly
-              value={lines
-                .map(
-                  (line) => `${clock(line.unix_ms)}  ${(line.level ?? "").toUpperCase().padEnd(5)}  ${line.text ?? ""}`,
-                )
-                .reverse()
-                .join("\n")}
-            />
-          </label>
+          <LogLines lines={lines} />
         ) : (
           <Empty title="No log output">New lines appear here as the plugin writes them.</Empty>
         )

@@ -2,7 +2,7 @@ import type { CallFlow, ListRecentFlowsReply, ResidencyGap, ResidencyTerm } from
 import { FlowPicture } from "../components/flow-picture";
 import { Badge, Card, Empty, Loaded, Notice, Page, type Tone } from "../components/layout";
 import { Table } from "../components/table";
-import { clock, count, num, printable } from "../format";
+import { clockUTC, count, num, printable } from "../format";
 import { useQuery } from "../query";
 import { serviceLink } from "../router";
 import { MissingCallers } from "./residency-callers";
@@ -68,7 +68,7 @@ function Gaps({ gaps, reasons }: { gaps: ResidencyGap[]; reasons: ResidencyTerm[
         columns={[
           ["Gap", (gap) => termOf(reasons, gap.reason).label],
           ["Concerns", (gap) => printable(gap.subject), "wide"],
-          ["When", (gap) => `${clock(gap.from_ms)} to ${gap.open ? "now" : clock(gap.to_ms)}`],
+          ["When (UTC)", (gap) => `${clockUTC(gap.from_ms)} to ${gap.open ? "now" : clockUTC(gap.to_ms)}`],
           ["Count", counted],
           ["Effect", (gap) => <Badge tone={gap.risk === "uncounted" ? "neutral" : "warn"}>{gap.effect}</Badge>],
         ]}
@@ -80,7 +80,7 @@ function Gaps({ gaps, reasons }: { gaps: ResidencyGap[]; reasons: ResidencyTerm[
 
 function Recent({ reply }: { reply: ListRecentFlowsReply }) {
   const { regions = [], flows = [], gaps, statuses = [], reasons = [], conclusion, picture, incomplete } = reply;
-  const period = [reply.from_unix, reply.to_unix].map((seconds) => clock(num(seconds) * 1000)).join(" to ");
+  const period = [reply.from_unix, reply.to_unix].map((seconds) => clockUTC(num(seconds) * 1000)).join(" to ");
   const boundaries = [...new Set(regions.flatMap((region) => region.boundary ?? []))];
   const used = regions.length > 0 || flows.length > 0;
   return (
@@ -88,8 +88,7 @@ function Recent({ reply }: { reply: ListRecentFlowsReply }) {
       {used && conclusion && (
         <Conclusion name="Conclusion" conclusion={conclusion}>
           <p class="note">
-            This covers only {period}, in your time zone, and is not signed. For another period, download the auditor's
-            report.
+            This covers only {period} UTC, and is not signed. For another period, download the auditor's report.
           </p>
         </Conclusion>
       )}

@@ -11,6 +11,8 @@ import { showPreview } from "./rollout-preview";
 type Look = {
   /** Replaces the host's label on the dialog's button. */
   verb?: (variant: string) => string;
+  /** Replaces the verb and the variant in the dialog's title. */
+  title?: (variant: string) => string;
   /** Whether it takes traffic from a version. */
   danger?: boolean;
   /** Whether its button stands out when the host recommends it. Giving up a release or a warning should not. */
@@ -22,6 +24,7 @@ const looks: Partial<Record<ControlRolloutRequestAction, Look>> = {
   ACTION_ROLLBACK_TO: { verb: (variant) => `Go back to ${variant}`, danger: true, prominent: true },
   ACTION_ROLLBACK: { danger: true },
   ACTION_ABORT: { verb: () => "Abort", danger: true },
+  ACTION_PROMOTE_STEP: { title: (variant) => `Move ${variant} to its next step` },
   ACTION_APPROVE: { prominent: true },
   ACTION_RESUME: { prominent: true },
   ACTION_ACCEPT_DIFFERENCE: { verb: () => "Accept", result: (variant) => `The differences of ${variant} are accepted` },
@@ -29,6 +32,10 @@ const looks: Partial<Record<ControlRolloutRequestAction, Look>> = {
 };
 
 const lookOf = ({ control }: ReleaseAction): Look => (control?.action && looks[control.action]) ?? {};
+
+/** Commas separate differences, so the host escapes those in the name of a test. */
+const differenceName = (difference: string) =>
+  printable(difference.startsWith("check:") ? difference.replaceAll("%2C", ",") : difference);
 
 const staleMessage = "The release changed while this dialog was open. Cancel and review it again.";
 
@@ -63,10 +70,11 @@ function ConfirmOffer({ scope, action, status }: Offer) {
     });
   }
   const verb = printable(look.verb?.(control?.variant ?? "") ?? label);
-  const subject = control?.variant ?? (control && status?.canary_variant);
+  const subject = control?.variant ?? (control && status?.canary_variant) ?? "";
+  const title = look.title?.(subject) ?? (verb.includes(subject) ? verb : `${verb} ${subject}`);
   return (
     <Confirm
-      title={`${scope.service}: ${verb}${subject && !verb.includes(subject) ? ` ${subject}` : ""}?`}
+      title={`${scope.service}: ${title}?`}
       effect={printable(action.effect)}
       verb={verb}
       danger={look.danger}
@@ -78,7 +86,7 @@ function ConfirmOffer({ scope, action, status }: Offer) {
         <ul aria-label="Differences" class="differences">
           {listed.map((difference) => (
             <li key={difference}>
-              <code>{printable(difference)}</code>
+              <code>{differenceName(difference)}</code>
             </li>
           ))}
         </ul>

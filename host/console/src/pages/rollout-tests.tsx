@@ -11,12 +11,16 @@ const rowsOf = (result: string, tone: Tone, names: string[] = []): Row[] =>
 
 /** Lists the release's own tests that did not pass on both versions, with the one message that the host has. */
 export function RolloutTests({ status: { tests = {} } }: { status: RolloutStatus }) {
-  const rows = [
+  const stopping = [
     ...rowsOf("Regressed", "bad", tests.regressions),
+    ...rowsOf("Fails, and did not run on stable", "bad", tests.unmatched),
+  ];
+  const rows = [
+    ...stopping.flatMap((row) => (tests.accepted?.includes(row.name) ? rowsOf("Accepted", "info", [row.name]) : row)),
     ...rowsOf("Fails on both", "warn", tests.failing),
     ...rowsOf("Flaky", "info", tests.flaky),
-    ...rowsOf("Fails, and did not run on stable", "warn", tests.unmatched),
     ...rowsOf("Ambiguous name", "warn", tests.ambiguous),
+    ...rowsOf("Skipped", "neutral", tests.skipped),
   ];
   if (!rows.length && !tests.message) return null;
   const totals = [
@@ -25,13 +29,14 @@ export function RolloutTests({ status: { tests = {} } }: { status: RolloutStatus
     tests.flaky_count,
     tests.unmatched_count,
     tests.ambiguous_count,
+    tests.skipped_count,
   ];
   const unlisted = sum(totals.map((total) => total ?? 0)) - rows.length;
   const omitted = unlisted > 0 ? ` Not listed: ${count(unlisted)}.` : "";
   return (
     <Card
       title="Tests"
-      note={`Only a regression stops a release. The instance that ran the tests has their reports.${omitted}`}
+      note={`A test that never passes on the canary stops the release, unless it also fails on stable. The instance that ran the tests has their reports.${omitted}`}
     >
       {tests.message && (
         <div class="body">
@@ -48,6 +53,7 @@ export function RolloutTests({ status: { tests = {} } }: { status: RolloutStatus
           ["Test", (row) => printable(row.name), "wide"],
         ]}
       />
+      {tests.skip_reason && <p class="body note">First reason for skipping: {printable(tests.skip_reason)}</p>}
     </Card>
   );
 }

@@ -49,7 +49,7 @@ export function Flags({ service, status: { config, exposures = [] } }: { service
             ),
           ],
           ["Type", (f) => <code>{flagType(f.rule)}</code>],
-          ["Serves now", (f) => served(f.rule, !f.rule.disabled), "wide"],
+          ["Serves now", (f) => served(f.rule, !f.rule.disabled, f.unavailable_variants), "wide"],
           ["Last use", (f) => f.last_used_unix_ms && <Ago ms={f.last_used_unix_ms} />],
           [
             "Exposures/min",
@@ -58,7 +58,14 @@ export function Flags({ service, status: { config, exposures = [] } }: { service
               count(sum(exposures.filter((e) => e.flag === f.rule.flag).map((e) => e.count))),
             "number",
           ],
-          ["Enabled", (f) => !isSegment(f.rule.flag) && <KillSwitch service={service} flag={f.rule} />, "end"],
+          [
+            "Enabled",
+            (f) =>
+              !isSegment(f.rule.flag) && (
+                <KillSwitch service={service} flag={f.rule} unavailable={f.unavailable_variants} />
+              ),
+            "end",
+          ],
         ]}
       />
     </Card>

@@ -30,7 +30,7 @@ function Rollouts({ service, rows }: { service: string; rows: RolloutDetail[] })
           ),
         ],
         ["State", ({ status = {} }) => <RolloutBadge status={status} />],
-        ["Summary", ({ status }) => printable(status?.summary?.headline), "wide"],
+        ["Summary", ({ status }) => printable(status?.outcome ?? status?.summary?.headline), "wide"],
         ["Started", (rollout) => <Ago ms={rollout.started_unix_ms} />, "number"],
       ]}
     />

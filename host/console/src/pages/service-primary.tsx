@@ -21,8 +21,11 @@ export function protocol({ connections, policy }: StatusReply) {
   return policy?.primary_by_probe ? "TCP, to the endpoint that passes the probe" : "TCP, to the primary";
 }
 
-export const mtlsRule = ({ connections }: Pick<StatusReply, "connections">) =>
-  connections && !connections.plaintext_accepted ? "Required" : "Not required";
+export function mtlsRule({ connections }: Pick<StatusReply, "connections">) {
+  if (!connections) return "Not required";
+  if (!connections.plaintext_accepted) return "Required";
+  return connections.ports_accept_plaintext ? "Not required on any port" : "Required only by endpoints that have it";
+}
 
 export function LastSwitch({ last }: { last: PrimarySwitch }) {
   const { former = [], unfenced = [], pending_primaries: pending, more_unconfirmed_callers: more } = last;

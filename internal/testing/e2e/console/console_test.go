@@ -52,6 +52,13 @@ func TestConsoleServices(t *testing.T) {
 	t.Log(s.Sh(`node --test-reporter=spec "$TEST_WEB/test/services.test.js"`))
 }
 
+// TestConsoleHistory checks what the console says after a release has ended, and reads a plugin's log.
+func TestConsoleHistory(t *testing.T) {
+	s := consoleSandbox(t)
+	s.Export("TEST_PLUGIN=" + systest.Build(t, "internal/testing/e2e/console/testdata/markup"))
+	t.Log(s.Sh(`node --test-reporter=spec "$TEST_WEB/test/history.test.js"`))
+}
+
 // TestConsoleEgress reads a pool's traffic, bans and members while real requests pass through its gateways.
 func TestConsoleEgress(t *testing.T) {
 	s := consoleSandbox(t)
