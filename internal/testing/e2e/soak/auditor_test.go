@@ -163,8 +163,8 @@ func (a *auditor) judge(calls servedCalls) []violation {
 func (h *history) answeredCalls() (calls []servedCall) {
 	defer h.lock()()
 	for _, r := range h.requests {
-		if h.instance(r.body).service == r.service {
-			calls = append(calls, servedCall{span: r.span, service: r.service})
+		if service := serviceOf(r.service); h.instance(r.body).service == service {
+			calls = append(calls, servedCall{span: r.span, service: service})
 		}
 	}
 	return calls

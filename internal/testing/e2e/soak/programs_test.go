@@ -74,6 +74,11 @@ func serveSDKClient(args []string) error {
 	services := &http.Client{Transport: client.Transport(dona.TransportConfig{Timeout: upstreamTimeout})}
 	defer client.Close()
 	return serveUntilTerminated(address, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Host == "stock.test" { // of the rules scenario
+			if flag, err := client.Service("stock").Flag(r.Context(), featureFlag, dona.Request{Unit: "user"}); err == nil && flag.Value.Bool(false) {
+				r.URL.RawQuery += "&" + featureFlag
+			}
+		}
 		status, body, err := forward(r, services)
 		switch {
 		case errors.Is(err, dona.ErrUpstreamTimeout):

@@ -15,6 +15,7 @@ import (
 const (
 	changeRules = "change-rules"
 	wrongRegion = "wrong-region"
+	twice       = "-twice" // ends the name of an action that restores one backup again
 
 	// hostDelay is half the round trip between a starting caller and the hosts, as between regions.
 	hostDelay = 40 * time.Millisecond
@@ -68,6 +69,16 @@ var ruleActions = map[string]struct {
 	"restore-redis": {store: redisStore, run: func(r *rulesRun, s step) {
 		r.restoreAfter(redisStore, s, func() {})
 	}},
+	"restore-redis" + twice: {store: redisStore, run: func(r *rulesRun, s step) {
+		systest.Must(r.t, r.Redis.Do(systest.RedisPassword, "SAVE"))
+		dump := filepath.Join(r.Redis.Dir, "dump.rdb")
+		backup, err := os.ReadFile(dump)
+		systest.Must(r.t, err)
+		r.restoreTwice(s, func() {
+			systest.Must(r.t, os.WriteFile(dump, backup, 0o600))
+			systest.Must(r.t, r.restoreRedis())
+		})
+	}},
 	// The operator adopts the store on the first host, which has missed the changes.
 	"erase-redis-with-outdated-host": {store: redisStore, run: func(r *rulesRun, s step) {
 		start := r.stopHosts(s, r.Hosts[0])
@@ -82,6 +93,13 @@ var ruleActions = map[string]struct {
 	}},
 	"restore-embedded": {store: embeddedStore, run: func(r *rulesRun, s step) {
 		r.restoreAfter(embeddedStore, s, func() {})
+	}},
+	"restore-embedded" + twice: {store: embeddedStore, run: func(r *rulesRun, s step) {
+		backup := r.backUpEmbedded()
+		r.restoreTwice(s, func() {
+			defer r.stopHosts(s, r.Hosts...)()
+			r.restoreIntoNewDirectory(backup)
+		})
 	}},
 	"copy-back-embedded": {store: embeddedStore, run: func(r *rulesRun, s step) {
 		back := r.history.outage(storeData)
@@ -98,7 +116,14 @@ var ruleActions = map[string]struct {
 func (r *rulesRun) applyChanges(s step) {
 	for _, c := range s.changes {
 		acknowledge := r.log.propose(c)
-		r.dona(c.command)
+		switch c.command {
+		case startRollout:
+			r.startRollout()
+		case rollBack:
+			r.rollBack()
+		default:
+			r.dona(c.command)
+		}
 		acknowledge()
 	}
 }
@@ -202,9 +227,43 @@ func (r *rulesRun) restoreAfter(store string, s step, lost func()) {
 		r.loseStore(s, func() { systest.Must(r.t, r.restoreRedis()) })
 		return
 	}
-	r.backups++
-	backup := fmt.Sprint("rules-", r.backups, ".backup")
-	r.dona("store backup " + backup)
+	backup := r.backUpEmbedded()
 	lost()
 	r.replaceEmbedded(s, func() { r.dona("store restore " + backup + " --data-dir " + r.Hosts[0].DataDir) })
+}
+
+func (r *rulesRun) backUpEmbedded() (file string) {
+	r.backups++
+	file = fmt.Sprint("rules-", r.backups, ".backup")
+	r.dona("store backup " + file)
+	return file
+}
+
+// restoreTwice restores one backup again, as after a failed first attempt. The hosts restart in between,
+// so that the running callers have versions from well after the first restore.
+func (r *rulesRun) restoreTwice(s step, restore func()) {
+	first, second := s, s
+	first.pending, second.changes = nil, s.between
+	r.loseStore(first, restore)
+	back := r.history.outage(storeData)
+	r.stopHosts(s, r.Hosts...)()
+	r.until("the hosts are back", r.hostsReady)
+	back()
+	r.settle()
+	r.loseStore(second, restore)
+}
+
+// restoreIntoNewDirectory follows the manual, which keeps only the keys and the copy of the rules.
+func (r *rulesRun) restoreIntoNewDirectory(backup string) {
+	dir, old := r.Hosts[0].DataDir, r.Path("kept")
+	systest.Must(r.t, os.MkdirAll(old, 0o700))
+	kept := []string{"ca", "attestation.key", "attestation.pem", "rules.cache"}
+	for _, name := range kept {
+		systest.Must(r.t, os.Rename(filepath.Join(dir, name), filepath.Join(old, name)))
+	}
+	systest.Must(r.t, os.RemoveAll(dir))
+	r.dona("store restore " + backup + " --data-dir " + dir)
+	for _, name := range kept {
+		systest.Must(r.t, os.Rename(filepath.Join(old, name), filepath.Join(dir, name)))
+	}
 }

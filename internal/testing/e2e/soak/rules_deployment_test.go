@@ -30,6 +30,7 @@ type rulesRun struct {
 	log         *ruleLog
 	callers     map[string]*ruleCaller
 	regionFlags string // that apply a change whatever its effect
+	guardsRules bool   // the programs have --force and --clear-regions for the other rules
 	requests    sync.WaitGroup
 	traffic     sync.Mutex // pauses the traffic while it is locked
 	auditor     *auditor
@@ -69,20 +70,26 @@ func runRules(t *testing.T, programs string, s rulesScenario) {
 
 func deployRules(t *testing.T, programs string, s rulesScenario) *rulesRun {
 	d := newDeployment(t, programs, scenario{seed: s.seed, store: s.store, ttl: time.Hour})
-	d.history.instances = ruleEndpoints
+	d.history.instances = append(slices.Clone(ruleEndpoints), ruleCanary)
 	r := &rulesRun{deployment: d, log: newRuleLog(d.history), callers: map[string]*ruleCaller{}, regionFlags: " --force"}
 	r.auditor = &auditor{d: d}
 	if strings.Contains(string(d.MustDona("region set --help")), "--release-callers") {
 		r.regionFlags += " --release-callers"
 	}
+	r.guardsRules = strings.Contains(string(d.MustDona("share set --help")), "--force")
 	for _, name := range ruleRegions {
 		r.dona(regionCommand(name, initialRules().regions[name]))
 	}
 	for _, e := range ruleEndpoints {
 		r.startServer(e)
 	}
+	systest.Eventually(t, func() error { return r.listed(ruleEndpoints) })
+	r.startServer(ruleCanary) // second, so that it is held
 	systest.Eventually(t, r.ruleEndpointsListed)
+	r.startRollout()
+	r.rollBack()
 	r.setIngress()
+	r.dona("ingress set pay " + narrowRoute)
 	for _, name := range ruleCallers {
 		d.addresses[name] = d.Address()
 		r.callers[name] = &ruleCaller{link: d.Link(), identity: d.Enroll(name, "svc/"+name), started: d.history.outage(name)}
@@ -98,10 +105,10 @@ func (r *rulesRun) startServer(e instance) {
 	listener, err := net.Listen("tcp", networks[e.region]+".0.1:0")
 	systest.Must(r.t, err)
 	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
-		if request.URL.Path == "/" {
+		if request.URL.Path != "/health" {
 			query := request.URL.Query()
 			sent, _ := time.ParseDuration(query.Get("sent"))
-			r.log.received(query.Get("caller"), e, sent)
+			r.log.received(delivery{query.Get("caller"), e, request.URL.Path != "/", query.Has(featureFlag)}, sent)
 		}
 		_, _ = io.WriteString(w, e.name)
 	})}}
@@ -111,8 +118,10 @@ func (r *rulesRun) startServer(e instance) {
 		"--id", e.name, "--variant", e.variant, "--region", e.region, "--address", listener.Addr().String(), "--health", server.URL+"/health")
 }
 
-func (r *rulesRun) ruleEndpointsListed() error {
-	for _, want := range ruleEndpoints {
+func (r *rulesRun) ruleEndpointsListed() error { return r.listed(r.history.instances) }
+
+func (r *rulesRun) listed(endpoints []instance) error {
+	for _, want := range endpoints {
 		status, err := r.anyStatus(want.service)
 		listed := func(e *donav1.Endpoint) bool { return e.GetId() == want.name && e.GetLbWeight() > 0 }
 		if !slices.ContainsFunc(status.GetConfig().GetEndpoints(), listed) {
@@ -137,11 +146,19 @@ func (d *deployment) until(goal string, checks ...func() error) {
 
 var nothingToDelete = regexp.MustCompile(`region \S+ not found|no sharing rule to delete`)
 
+// guarded matches the commands that would otherwise refuse to cut off a connected caller.
+var guarded = regexp.MustCompile(`^(share|policy|ingress) `)
+
 // dona runs a command until it is acknowledged. It is repeated only while the store is being
 // recovered, or if its outcome is unknown.
 func (r *rulesRun) dona(command string) {
-	if strings.HasPrefix(command, "region ") {
+	switch {
+	case strings.HasPrefix(command, "region "):
 		command += r.regionFlags
+	case !r.guardsRules:
+		command = strings.TrimSuffix(command, " --clear-regions")
+	case guarded.MatchString(command):
+		command += " --force"
 	}
 	mayHaveApplied := false
 	r.until("operator: dona "+command, func() error {
@@ -208,11 +225,14 @@ func (r *rulesRun) callServices(ctx context.Context) {
 }
 
 func (r *rulesRun) callEachService(caller string) {
-	for _, service := range ruleServices {
+	for _, target := range targetsOf(caller) {
+		host, path := target, ""
+		if target == narrowTarget {
+			host, path, _ = strings.Cut(narrowRoute, ".test/")
+		}
 		r.requests.Go(func() {
-			r.record(caller, service, func() (int, string, error) {
-				path := fmt.Sprintf("/?caller=%s&sent=%dns", caller, r.history.now())
-				return fetch(r.addresses[caller], service, path, 4*upstreamTimeout)
+			r.record(caller, target, func() (int, string, error) {
+				return fetch(r.addresses[caller], host, fmt.Sprintf("/%s?caller=%s&sent=%dns", path, caller, r.history.now()), 4*upstreamTimeout)
 			})
 		})
 	}
@@ -243,8 +263,9 @@ func (r *rulesRun) settle() {
 
 func (r *rulesRun) reportRules(s rulesScenario) {
 	v, tally := r.log.judge()
-	fmt.Printf("rules of seed %d: the servers received %d calls, %d of them by earlier rules; %d requests had to be denied, and %d to be served\n",
-		s.seed, tally.calls, tally.late, tally.forbidden, tally.entitled)
+	fmt.Printf("rules of seed %d: the servers received %d calls, %d of them by earlier rules, %d on the canary and %d with the feature; "+
+		"%d requests had to be denied, and %d to be served\n",
+		s.seed, tally.calls, tally.late, tally.canary, tally.feature, tally.forbidden, tally.entitled)
 	v.violations = append(v.violations, r.auditor.judge(r.log.servedCalls())...)
 	if len(v.violations) > 0 {
 		r.Write("calls.txt", r.log.callLog())

@@ -33,8 +33,7 @@ type edition struct {
 // arrival is a call that a server received. Its span starts when the observer sent the request.
 type arrival struct {
 	span
-	caller   string
-	endpoint instance
+	delivery
 }
 
 // ruleLog adds the rules and the servers' calls to a history, whose lock it shares. The history
@@ -64,9 +63,9 @@ func (l *ruleLog) current() rules {
 	return l.editions[len(l.editions)-1].rules
 }
 
-func (l *ruleLog) received(caller string, endpoint instance, sent time.Duration) {
+func (l *ruleLog) received(d delivery, sent time.Duration) {
 	defer l.lock()()
-	l.arrivals = append(l.arrivals, arrival{span{sent, l.now()}, caller, endpoint})
+	l.arrivals = append(l.arrivals, arrival{span{sent, l.now()}, d})
 }
 
 // delivered returns the time whose rules a connected caller must have at a later time.
@@ -130,9 +129,9 @@ func (l *ruleLog) entitledServed(since time.Duration) error {
 		}
 	}
 	for _, caller := range ruleCallers {
-		for _, service := range ruleServices {
-			if r := latest[[2]string{caller, service}]; current.entitles(caller, service) && r.status != http.StatusOK {
-				return fmt.Errorf("%s calls %s and gets %d %s", caller, service, r.status, r.body)
+		for _, target := range targetsOf(caller) {
+			if r := latest[[2]string{caller, target}]; current.entitles(caller, target) && r.status != http.StatusOK {
+				return fmt.Errorf("%s calls %s and gets %d %s", caller, target, r.status, r.body)
 			}
 		}
 	}
@@ -142,6 +141,7 @@ func (l *ruleLog) entitledServed(since time.Duration) error {
 // ruleTally shows how much a run has tested.
 type ruleTally struct {
 	calls, late         int // that the servers received; late ones followed permitted earlier rules
+	canary, feature     int // calls
 	forbidden, entitled int // requests
 }
 
@@ -153,6 +153,10 @@ func (l *ruleLog) judge() (verdict, ruleTally) {
 		text := fmt.Sprintf("of %d requests, only %d had to be denied and %d to be served", len(l.requests), tally.forbidden, tally.entitled)
 		v.violations = append(v.violations, violation{l.began, noVerdict, text})
 	}
+	if len(v.violations) == 0 && min(tally.canary, tally.feature) == 0 {
+		text := fmt.Sprintf("%d calls reached the canary and %d had the feature, so there was nothing to take back", tally.canary, tally.feature)
+		v.violations = append(v.violations, violation{l.began, noVerdict, text})
+	}
 	return v, tally
 }
 
@@ -160,11 +164,17 @@ func (l *ruleLog) judge() (verdict, ruleTally) {
 func (l *ruleLog) judgeArrivals(tally *ruleTally) (violations []violation) {
 	for _, a := range l.arrivals {
 		tally.calls++
-		allows := func(e edition) bool { return e.forbids(a.caller, a.endpoint) == "" }
+		if a.endpoint == ruleCanary {
+			tally.canary++
+		}
+		if a.feature {
+			tally.feature++
+		}
+		allows := func(e edition) bool { return e.forbidsDelivery(a.delivery) == "" }
 		switch permitted := l.permitted(a.caller, a.span); {
 		case !slices.ContainsFunc(permitted, allows):
 			oldest := permitted[0].rules
-			text := fmt.Sprintf("%s (%s) reached %s against %s", a.caller, oldest.places[a.caller], a.endpoint.name, oldest.forbids(a.caller, a.endpoint))
+			text := fmt.Sprintf("%s (%s) reached %s against %s", a.caller, oldest.places[a.caller], a.endpoint.name, oldest.forbidsDelivery(a.delivery))
 			violations = append(violations, violation{a.end, safety, text})
 		case !slices.ContainsFunc(l.during(a.span), allows):
 			tally.late++
@@ -209,7 +219,7 @@ func (l *ruleLog) judgeRequests(tally *ruleTally) (violations []violation) {
 func (l *ruleLog) callLog() string {
 	var text strings.Builder
 	for _, a := range l.arrivals {
-		fmt.Fprintf(&text, "%s  %s received a call from %s\n", l.clock(a.end), a.endpoint.name, a.caller)
+		fmt.Fprintf(&text, "%s  %s received a call from %s; narrow route: %t, feature: %t\n", l.clock(a.end), a.endpoint.name, a.caller, a.narrow, a.feature)
 	}
 	return text.String()
 }
@@ -242,7 +252,7 @@ func TestRuleVerdicts(t *testing.T) {
 		excluded := initialRules().with(func(r rules) { r.services["pay"] = serviceRules{consumers: []string{"edge"}} })
 		l.editions[0].end = 20 * s
 		l.editions = append(l.editions, edition{span{20 * s, forever}, excluded})
-		l.arrivals = []arrival{{span{c.at, c.at}, "shop", ruleEndpoints[0]}}
+		l.arrivals = []arrival{{span{c.at, c.at}, delivery{caller: "shop", endpoint: ruleEndpoints[0]}}}
 		if got := l.judgeArrivals(&ruleTally{}); (len(got) > 0) != c.leak {
 			t.Errorf("%s: got %v, want a leak: %t", name, got, c.leak)
 		}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -27,7 +28,35 @@ var (
 		{"pay-eu", "pay", "v1", "eu-central"}, {"pay-us", "pay", "v1", "us-east"},
 		{"rates-us", "rates", "v1", "us-east"}, {"stock-eu", "stock", "v1", "eu-west"},
 	}
+	// ruleCanary is rolled back, except while rules.rollingOut is set.
+	ruleCanary = instance{"stock-canary", "stock", "v2", "eu-west"}
+
+	ruleProxies = []string{"edge", "shop"}
 )
+
+// The proxies send narrowRoute to pay, and the rest of that host to rates. narrowTarget stands for
+// those requests wherever a service does for the others.
+const narrowRoute, narrowTarget = "rates.test/pay", "pay/narrow"
+
+func serviceOf(target string) string {
+	service, _, _ := strings.Cut(target, "/")
+	return service
+}
+
+func targetsOf(caller string) []string {
+	if slices.Contains(ruleProxies, caller) {
+		return append(slices.Clone(ruleServices), narrowTarget)
+	}
+	return ruleServices
+}
+
+// delivery is a call as its server sees it.
+type delivery struct {
+	caller   string
+	endpoint instance
+	narrow   bool // it has the path of narrowRoute
+	feature  bool // its caller has found the feature's flag on
+}
 
 // place is the region that a caller declares, and the key of networks from which it connects.
 type place struct{ declared, network string }
@@ -52,12 +81,15 @@ type rules struct {
 	regions  map[string]region // the defined ones
 	services map[string]serviceRules
 	places   map[string]place // by caller
+
+	narrowRegions       []string // that may serve narrowRoute
+	rollingOut, feature bool     // of stock
 }
 
 func (r rules) with(edit func(rules)) rules {
-	next := rules{maps.Clone(r.regions), maps.Clone(r.services), maps.Clone(r.places)}
-	edit(next)
-	return next
+	r.regions, r.services, r.places = maps.Clone(r.regions), maps.Clone(r.services), maps.Clone(r.places)
+	edit(r)
+	return r
 }
 
 // regionsOf returns the defined regions to which a caller's declaration and address point, or "".
@@ -104,21 +136,45 @@ func (r rules) forbids(caller string, endpoint instance) string {
 	return ""
 }
 
-// allows reports whether a caller may use any endpoint of a service.
-func (r rules) allows(caller, service string) bool {
-	return slices.ContainsFunc(ruleEndpoints, func(e instance) bool { return e.service == service && r.forbids(caller, e) == "" })
+// forbidsDelivery is forbids with the rules that depend on the request or the version.
+func (r rules) forbidsDelivery(d delivery) string {
+	switch {
+	case d.narrow && d.endpoint.service != serviceOf(narrowTarget):
+		return "the ingress rule"
+	case d.narrow && unlisted(r.narrowRegions, d.endpoint.region):
+		return "the regions of the ingress rule"
+	case d.endpoint == ruleCanary && !r.rollingOut:
+		return "the rollback"
+	case d.feature && !r.feature:
+		return "the kill switch"
+	}
+	return r.forbids(d.caller, d.endpoint)
+}
+
+// allows reports whether a caller may use any endpoint for a target.
+func (r rules) allows(caller, target string) bool {
+	return slices.ContainsFunc(ruleEndpoints, func(e instance) bool {
+		return e.service == serviceOf(target) && r.forbidsDelivery(delivery{caller: caller, endpoint: e, narrow: target == narrowTarget}) == ""
+	})
+}
+
+// hidesNarrowRoute reports whether a proxy could send its requests to the broader rule's service.
+func (r rules) hidesNarrowRoute() bool {
+	return slices.ContainsFunc(ruleProxies, func(proxy string) bool {
+		return r.forbids(proxy, ruleEndpoints[0]) == "the sharing list" && r.allows(proxy, "rates")
+	})
 }
 
 // entitles reports whether a caller's calls must succeed. They may fail if a rule depends on a
 // place that is in doubt.
-func (r rules) entitles(caller, service string) bool {
+func (r rules) entitles(caller, target string) bool {
 	declared, byAddress := r.regionsOf(caller)
 	first, second := r.regions[declared].boundary, r.regions[byAddress].boundary
 	inTwoBoundaries := first != "" && second != "" && first != second
 	confirmed := declared != "" && cmp.Or(byAddress, declared) == declared
-	sharedByRegion := len(r.services[service].consumerRegions) > 0
+	sharedByRegion := len(r.services[serviceOf(target)].consumerRegions) > 0
 	inDoubt := inTwoBoundaries || sharedByRegion && !confirmed
-	return r.allows(caller, service) && !inDoubt
+	return r.allows(caller, target) && !inDoubt
 }
 
 // closed counts the pairs of one of these callers and an endpoint that before allows and after forbids.
@@ -167,6 +223,31 @@ func TestRulesModel(t *testing.T) {
 		}
 		if got := fmt.Sprint(allowed); got != c.want {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+func TestDeliveriesInTheRulesModel(t *testing.T) {
+	payEU, payUS, rates, stock := ruleEndpoints[0], ruleEndpoints[1], ruleEndpoints[2], ruleEndpoints[3]
+	withdrawn, released := initialRules(), initialRules()
+	withdrawn.narrowRegions = []string{"eu-central"}
+	released.rollingOut, released.feature = true, true
+	for _, c := range []struct {
+		rules    rules
+		delivery delivery
+		want     string
+	}{
+		{withdrawn, delivery{endpoint: payEU, narrow: true}, ""},
+		{withdrawn, delivery{endpoint: payUS}, ""},
+		{withdrawn, delivery{endpoint: payUS, narrow: true}, "the regions of the ingress rule"},
+		{released, delivery{endpoint: rates, narrow: true}, "the ingress rule"},
+		{withdrawn, delivery{endpoint: ruleCanary}, "the rollback"},
+		{withdrawn, delivery{endpoint: stock, feature: true}, "the kill switch"},
+		{released, delivery{endpoint: ruleCanary, feature: true}, ""},
+	} {
+		c.delivery.caller = "edge"
+		if got := c.rules.forbidsDelivery(c.delivery); got != c.want {
+			t.Errorf("%+v: got %q, want %q", c.delivery, got, c.want)
 		}
 	}
 }

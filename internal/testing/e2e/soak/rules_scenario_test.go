@@ -35,6 +35,9 @@ type change struct {
 	result        rules
 }
 
+// These kinds of change repeat a command without one of its restrictions.
+const omitsIngressRegions, omitsSharingRegions, omitsResidency = "omit-ingress-regions", "omit-sharing-regions", "omit-residency"
+
 // changeKinds draw a change, which need not have an effect.
 var changeKinds = map[string]func(generator, rules) (command string, result rules){
 	"region": func(g generator, r rules) (string, rules) {
@@ -57,16 +60,19 @@ var changeKinds = map[string]func(generator, rules) (command string, result rule
 		return "policy set " + name + " --region " + strings.Join(s.residency, ",")
 	}),
 	"sharing": changeService(func(g generator, name string, s *serviceRules) string {
-		s.consumers, s.consumerRegions = nil, nil
 		switch g.IntN(4) {
 		case 0:
+			s.consumers, s.consumerRegions = nil, nil
 			return "share clear " + name
 		case 1:
 			s.consumers, s.consumerRegions = []string{"*"}, g.allButOne(ruleRegions)
-			return "share set " + name + " --consumer * --region " + strings.Join(s.consumerRegions, ",")
+			return shareCommand(name, *s) + " --region " + strings.Join(s.consumerRegions, ",")
+		case 2:
+			s.consumers, s.consumerRegions = g.allButOne(ruleCallers), nil
+			return shareCommand(name, *s) + " --clear-regions"
 		}
 		s.consumers = g.allButOne(ruleCallers)
-		return "share set " + name + " --consumer " + strings.Join(s.consumers, ",")
+		return shareCommand(name, *s) // which keeps the regions
 	}),
 }
 
@@ -77,6 +83,10 @@ func changeService(edit func(generator, string, *serviceRules) string) func(gene
 		command := edit(g, name, &s)
 		return command, r.with(func(r rules) { r.services[name] = s })
 	}
+}
+
+func shareCommand(name string, s serviceRules) string {
+	return "share set " + name + " --consumer " + strings.Join(s.consumers, ",")
 }
 
 func regionCommand(name string, r region) string {
@@ -100,6 +110,7 @@ type step struct {
 	action  string
 	caller  string
 	changes []change
+	between []change // made between two restores
 	pending []change // made between the adoption of a store and its release
 	abrupt  bool     // processes are killed, packets are dropped, and a store is lost right after the changes
 }
@@ -113,7 +124,7 @@ func (s step) String() string {
 		text += ", abruptly"
 	}
 	var commands []string
-	for _, c := range slices.Concat(s.changes, s.pending) {
+	for _, c := range slices.Concat(s.changes, s.between, s.pending) {
 		commands = append(commands, c.command)
 	}
 	return text + " (" + strings.Join(commands, "; ") + ")"
@@ -135,10 +146,12 @@ func (s rulesScenario) String() string {
 }
 
 // newRulesScenario has each action that fits its store once, in random order. Before each, an admin
-// loosens the rules, so that the action has something to forbid and something to keep serving.
+// loosens the rules, so that the action has something to forbid and something to keep serving. Before
+// about half of them, it also begins a release, which the action takes back.
 func newRulesScenario(seed uint64) rulesScenario {
 	s := rulesScenario{seed: seed, store: []string{embeddedStore, redisStore}[seed%2]}
 	g := rulesGenerator{generator{Rand: rand.New(rand.NewPCG(seed, 1))}, initialRules()}
+	s.steps = []step{{action: changeRules, changes: g.hideNarrowRoute()}}
 	names := slices.Sorted(maps.Keys(ruleActions))
 	g.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 	for _, name := range names {
@@ -146,19 +159,29 @@ func newRulesScenario(seed uint64) rulesScenario {
 		if name == changeRules || action.store != "" && action.store != s.store {
 			continue
 		}
+		before := step{action: changeRules}
 		next := step{action: name, caller: pick(g.generator, ruleCallers...), abrupt: g.IntN(2) == 0}
-		s.steps = append(s.steps, step{action: changeRules, changes: g.prepare(next.caller)})
+		before.changes = slices.Concat(g.prepare(next.caller), g.changeNarrowRoute(), g.repeatWithOmissions())
+		restoresTwice := strings.HasSuffix(name, twice)
+		if restoresTwice || name != wrongRegion && g.IntN(2) == 0 {
+			before.changes = append(before.changes, g.release()...)
+			next.changes = g.withdraw()
+		}
+		others := slices.DeleteFunc(slices.Clone(ruleCallers), func(name string) bool { return name == next.caller })
 		switch {
 		case name == wrongRegion:
 			next.changes = g.misplace(next.caller)
+		case restoresTwice: // the other callers keep running, and must follow the last change
+			next.changes = append(next.changes, g.tighten(next.caller)...)
+			next.between = slices.Concat(g.changeNarrowRoute(), g.loosen(others...))
+			next.pending = g.tighten(others...)
 		case action.store != "": // a loss must undo neither direction
-			next.changes = slices.Concat(g.loosen(ruleCallers...), g.tighten(next.caller))
-			others := slices.DeleteFunc(slices.Clone(ruleCallers), func(name string) bool { return name == next.caller })
+			next.changes = slices.Concat(next.changes, g.changeNarrowRoute(), g.loosen(ruleCallers...), g.tighten(next.caller))
 			next.pending = pick(g.generator, g.loosen, g.tighten)(others...)
 		default:
-			next.changes = g.tighten(next.caller)
+			next.changes = slices.Concat(next.changes, g.changeNarrowRoute(), g.tighten(next.caller))
 		}
-		s.steps = append(s.steps, next)
+		s.steps = append(s.steps, before, next)
 	}
 	return s
 }
@@ -166,6 +189,44 @@ func newRulesScenario(seed uint64) rulesScenario {
 type rulesGenerator struct {
 	generator
 	rules rules // after the changes so far
+}
+
+// apply makes a given change.
+func (g *rulesGenerator) apply(kind, command string, edit func(*rules)) change {
+	next := g.rules.with(func(rules) {})
+	edit(&next)
+	g.rules = next
+	return change{kind, command, next}
+}
+
+// hideNarrowRoute stops sharing pay with the proxy that may use rates.
+func (g *rulesGenerator) hideNarrowRoute() []change {
+	pay := serviceRules{consumers: []string{"billing", "search", "shop"}}
+	return []change{g.apply("sharing", shareCommand("pay", pay), func(r *rules) { r.services["pay"] = pay })}
+}
+
+func (g *rulesGenerator) changeNarrowRoute() []change {
+	command, regions := "ingress set pay "+narrowRoute+" --clear-regions", pick(g.generator, nil, ruleRegions[:1], ruleRegions[2:])
+	if regions != nil {
+		command = "ingress set pay " + narrowRoute + " --region " + regions[0]
+	}
+	return []change{g.apply("ingress", command, func(r *rules) { r.narrowRegions = regions })}
+}
+
+// repeatWithOmissions sets each rule that has regions again without them, which must change nothing.
+func (g *rulesGenerator) repeatWithOmissions() (changes []change) {
+	add := func(kind, command string, regions []string) {
+		if regions != nil {
+			changes = append(changes, change{kind, command, g.rules})
+		}
+	}
+	add(omitsIngressRegions, "ingress set pay "+narrowRoute, g.rules.narrowRegions)
+	for _, name := range ruleServices {
+		s := g.rules.services[name]
+		add(omitsSharingRegions, shareCommand(name, s), s.consumerRegions)
+		add(omitsResidency, fmt.Sprintf("policy set %s --cross-boundary=%t", name, s.exception), s.residency)
+	}
+	return changes
 }
 
 // draw returns one change with the wanted result, or none. Every kind that can have that result
@@ -226,24 +287,28 @@ func (g *rulesGenerator) misplace(caller string) []change {
 	return []change{c}
 }
 
-// coveringRuleSeeds have every action in both manners, every kind of change and every wrong place.
-var coveringRuleSeeds = []uint64{1, 5, 9, 10, 20, 239}
+// coveringRuleSeeds have every action in both manners, every kind of change and every wrong place. They
+// have a rollback and a kill switch in every action that can have them.
+var coveringRuleSeeds = []uint64{1, 3, 31, 88, 109, 526}
 
 // features lists what coveringRuleSeeds must have.
 func (s rulesScenario) features() (all []string) {
 	for _, step := range s.steps {
 		all = append(all, fmt.Sprint(step.action, " ", step.abrupt))
 		for _, c := range step.changes {
-			all = append(all, c.kind)
+			all = append(all, c.kind, step.action+" "+c.kind)
 		}
 	}
 	return all
 }
 
 func TestCoveringRuleSeeds(t *testing.T) {
-	missing := slices.Collect(maps.Keys(changeKinds))
+	missing := slices.AppendSeq([]string{"ingress", omitsIngressRegions, omitsSharingRegions, omitsResidency}, maps.Keys(changeKinds))
 	for name := range ruleActions {
 		missing = append(missing, name+" false", fmt.Sprint(name, " ", name != changeRules))
+		if name != changeRules && name != wrongRegion {
+			missing = append(missing, name+" rollback", name+" kill-switch")
+		}
 	}
 	for _, p := range wrongPlaces {
 		missing = append(missing, p.String())
@@ -252,6 +317,9 @@ func TestCoveringRuleSeeds(t *testing.T) {
 		s := newRulesScenario(seed)
 		if again := newRulesScenario(seed); s.String() != again.String() {
 			t.Fatalf("got %s, then %s", s, again)
+		}
+		if !s.steps[0].changes[0].result.hidesNarrowRoute() {
+			t.Errorf("seed %d does not begin with a hidden route", seed)
 		}
 		missing = slices.DeleteFunc(missing, func(name string) bool { return slices.Contains(s.features(), name) })
 	}
