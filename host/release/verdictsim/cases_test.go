@@ -56,6 +56,8 @@ type release struct {
 	respond    func(*exchange)                                  // for both variants; may be nil
 	rewrite    func(r *request, page string, random *rand.Rand) // page is the variant of the client's last page
 
+	signIn func(http.Header) // adds credentials to each request; may be nil
+
 	links        map[string]string // by variant: a file that a client loads after each page
 	wrongContent bool              // only a rehearsal can detect it
 	follows      bool              // the clients follow redirects within the site

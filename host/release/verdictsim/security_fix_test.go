@@ -1,6 +1,7 @@
 package verdictsim
 
 import (
+	"fmt"
 	"net/http"
 	"slices"
 	"testing"
@@ -29,6 +30,33 @@ func TestRefusalsAfterThePromotionOnlyWarn(t *testing.T) {
 				}
 				s.sendTraffic(20*time.Minute, always)
 				s.expectWarning(`^GET /board keeps failing on v2; .* users affected: 5; to go back, run: dona rollout rollback web --to v1`)
+			})
+		})
+	}
+}
+
+func TestClientErrorsWithCredentialsOnlyWarn(t *testing.T) {
+	for _, c := range []struct {
+		status              int
+		path, header, value string
+	}{
+		{404, "/board", "Cookie", "sid=1"}, {410, "/board", "Authorization", "Bearer 1"},
+		{404, savePath, "Cookie", "sid=1"}, {400, savePath, "X-Auth-Token", "1"}, {405, "/board", "X-Forwarded-User", "ann"},
+	} {
+		t.Run(fmt.Sprint(c.status, c.path, " ", c.header), func(t *testing.T) {
+			users := team(5, 5, func(*exchange) {})
+			users.signIn = func(h http.Header) { h.Add(c.header, c.value) }
+			atNight(t, users, func(t *testing.T, s *simulation) {
+				s.release.respond = func(x *exchange) {
+					switch {
+					case !x.canary:
+						t.Errorf("the old version got %s %s", x.method, x.path)
+					case x.path == c.path:
+						x.status = c.status
+					}
+				}
+				s.sendTraffic(20*time.Minute, always)
+				s.expectWarning(fmt.Sprintf(`keeps failing on v2; .* returned %d .* to go back, run: dona rollout rollback web --to v1`, c.status))
 			})
 		})
 	}

@@ -252,6 +252,9 @@ func (s *simulation) newRequest(x *exchange) *http.Request {
 		req.Header = http.Header{"Sec-Fetch-Mode": {mode}, "Cookie": {s.cookies[x.client]}}
 		s.mu.Unlock()
 	}
+	if s.release.signIn != nil {
+		s.release.signIn(req.Header)
+	}
 	if x.editHeader != nil {
 		x.editHeader(req.Header)
 	}
