@@ -95,7 +95,7 @@ step("keeps the reason of a rollback while the restored version is down", async 
   await sees("v3 was rolled back on request", card("Release summary").getByRole("heading"));
   await sees("v2 has no healthy instance", card("Release summary"));
   await inspect("report-stable-down");
-  assert.match(await dona("rollout report web"), /v3 was rolled back on request/);
+  assert.match(await dona("rollout report web"), /Reason: rolled back by an operator/);
   await register("v2");
 });
 
@@ -119,12 +119,41 @@ step("does not count a segment as a flag", async () => {
   assert.match(await dona("status"), /^web +\d+ +\d+ +1 /m);
 });
 
+/** Changes the responses of a method while run is in progress. */
+async function withResponse(method, changes, run) {
+  await page.route(`**/${method}`, async (route) =>
+    route.fulfill({ json: { ...(await (await route.fetch()).json()), ...changes } }),
+  );
+  await open("services/web");
+  await run();
+  await page.unrouteAll({ behavior: "wait" });
+}
+
+step("shows a comma in the name of a test that it offers to accept", async () => {
+  const control = { action: "ACTION_ACCEPT_DIFFERENCE", variant: "v3", differences: ["check:tests/tax%2C shipping"] };
+  await withResponse("GetReleaseActions", { actions: [{ label: "Accept", control }] }, async () => {
+    await button("Accept").click();
+    await sees("check:tests/tax, shipping", dialog());
+    await confirm("Cancel");
+  });
+});
+
+step("tells apart the three rules about plaintext", async () => {
+  for (const [connections, rule] of [
+    [{}, /^Required$/],
+    [{ plaintext_accepted: true }, "Required only by endpoints that have it"],
+    [{ plaintext_accepted: true, ports_accept_plaintext: true }, "Not required on any port"],
+  ]) {
+    await withResponse("GetStatus", { connections }, () => sees(rule, card("Configuration")));
+  }
+});
+
 step("shows a plugin's log in order and without colors, and keeps a selection", async () => {
   await until(() => dona(`policy set web --probe markup`));
   await open("plugins");
   await button("Logs", card("Installed")).click();
   const log = dialog().getByRole("textbox");
-  await until(async () => /Traceback\n.* {2}in check\n.* {2}Error: red$/m.test(await log.inputValue()));
+  await until(async () => /Traceback .*\n.* {2}in check .*\n.* {2}Error: red /.test(await log.inputValue()));
   await log.focus();
   const selected = () => log.evaluate((area) => area.value.slice(area.selectionStart, area.selectionEnd));
   await log.evaluate((area) => area.setSelectionRange(area.value.length - 30, area.value.length));
