@@ -31,7 +31,7 @@ type shop struct {
 
 func newSandbox(t *testing.T) *shop {
 	s := &shop{Sandbox: shell.New(t, "node")}
-	s.Must(os.CopyFS(s.Path(), os.DirFS("testdata")))
+	s.Must(os.CopyFS(s.Path(), os.DirFS("testdata/shop")))
 	return s
 }
 
