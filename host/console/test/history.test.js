@@ -1,7 +1,7 @@
 // Browser tests of what the console says after a release has ended, and of a plugin's log, against a host with --dev.
 // Run them with: go test ./internal/testing/e2e/console -run TestConsoleHistory
 import assert from "node:assert/strict";
-import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
+import { rmSync, writeFileSync } from "node:fs";
 import { after, before } from "node:test";
 import { button, card, confirm, dialog, field, inspect, openBrowser, page, sees, step } from "./page.js";
 import { dona, serve, sh, start, startHost, status, stopAll, until } from "./rig.js";
@@ -170,12 +170,10 @@ step("shows a plugin's log in order and without colors, and keeps a selection", 
 });
 
 step("raises an alarm for a rejected plugin file that nobody has reloaded", async () => {
-  const dir = `plugins/broken/1.0.0/${readdirSync("plugins/markup/1.2.0").find((name) => name.startsWith("linux_"))}`;
-  mkdirSync(dir, { recursive: true });
-  writeFileSync(`${dir}/broken`, "no plugin\n", { mode: 0o755 });
+  writeFileSync("plugins/broken", "#!/bin/sh\nexit 3\n", { mode: 0o755 });
   await open("");
   await sees(/plugin unknown\/broken is not running/i, card("Alarms"));
   await inspect("alarm-rejected");
-  await sh("rm -r plugins/broken");
+  rmSync("plugins/broken");
   await card("Alarms").getByText("unknown/broken").waitFor({ state: "detached" });
 });
