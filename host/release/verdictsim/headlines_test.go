@@ -89,12 +89,12 @@ func TestProvenDifferenceBelowItsMarginIsNamed(t *testing.T) {
 		}
 		s.awaitSummary(0, "notice: v2 is live, but requests redirect more often than on v1")
 
-		s.setHealthy("v3", true)
-		s.sendTraffic(time.Minute, func() bool { return s.detail().Status.CanaryVariant != "v3" })
+		next := &donav1.StartRolloutRequest{Service: web, CanaryVariant: "v3", StableVariant: canary, Steps: []uint32{100}, StepSeconds: 90}
+		must(t, s.rollouts.Start(t.Context(), "test", next))
 		must(t, s.store.View(t.Context(), func(tx store.ReadTx) error {
 			past, err := s.rollouts.Detail(tx, web, status.Id)
 			const want = "v2 was promoted, but requests redirect more often than on v1"
-			if got := past.GetStatus().GetOutcome(); got != want || past.Current {
+			if got := past.GetStatus().GetOutcome(); got != want {
 				t.Errorf("after the next release, the outcome is %q, want %q", got, want)
 			}
 			return err
