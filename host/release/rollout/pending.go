@@ -5,12 +5,18 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/text"
+	"github.com/dodona-project/dodona/host/release/records"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // gated reports whether the canary must not receive any request, not even by failover,
-// because a check has to pass first.
+// because a check has to pass first, or its step at 0% has to be approved.
 func (s State) gated() bool {
+	awaitsApproval := s.Step == 0 && s.Phase.Live() && records.ApprovesBeforeTraffic(s.Plan.spec)
+	return awaitsApproval || s.awaitsChecks()
+}
+
+func (s State) awaitsChecks() bool {
 	return len(s.stepsStarted) == 0 && !s.Unverified && slices.ContainsFunc(s.Plan.Queries, Query.gatesTraffic)
 }
 
@@ -61,7 +67,7 @@ func (s State) waitingFor(queries []Check, e Evidence) string {
 	switch blockers := s.blockers(queries, e); {
 	case e.Endpoints > 0 && len(blockers) > 0:
 		return "waiting for " + text.Clip(listMissing(blockers), maxReason) + e.fleet.CrashNote()
-	case e.Endpoints > 0 && s.gated(): // the checks have passed since the last tick
+	case e.Endpoints > 0 && s.awaitsChecks(): // the checks have passed since the last tick
 		return "the first step is about to begin"
 	}
 	return s.Reason + e.fleet.StartupNote() + e.fleet.CrashNote()
@@ -77,7 +83,7 @@ func (s State) awaitsHealth(e Evidence) bool {
 
 // waitingCause has the facts of waitingFor.
 func (s State) waitingCause(queries []Check, e Evidence) transitionCause {
-	switch aboutToBegin := e.Endpoints > 0 && s.gated() && len(s.blockers(queries, e)) == 0; {
+	switch aboutToBegin := e.Endpoints > 0 && s.awaitsChecks() && len(s.blockers(queries, e)) == 0; {
 	case aboutToBegin:
 		return transitionCause{}
 	case e.fleet.LastCrash != "":

@@ -591,6 +591,9 @@ func TestControls(t *testing.T) {
 		r.wait(700)
 		r.want("PAUSED v1=100")
 		r.wantAlarms(0)
+		if w := r.snapshot().Weights; w[0].Standby {
+			r.t.Fatalf("a canary that awaits its approval would serve if stable stopped: %v", w)
+		}
 		r.do("APPROVE")
 		r.healthy(25)
 		r.want("PROGRESSING v2=25 v1=75")

@@ -174,7 +174,7 @@ func (c *Controller) statusWithoutSummary(tx store.ReadTx, service string, r *st
 func shown(r *statev1.Rollout, s State, e Evidence, i int, q Query, now time.Time) *donav1.AnalysisResult {
 	if i >= len(r.GetAnalysis()) || i >= len(r.GetAnalysisBeganMs()) {
 		c := Check{Name: q.Name, Provider: q.Provider, Detail: "not measured yet", cause: donav1.AnalysisResult_CAUSE_NOT_MEASURED, advisory: q.advisory}
-		if q.gatesTraffic() && !s.gated() {
+		if q.gatesTraffic() && !s.awaitsChecks() {
 			c = c.with(Pass, "applies only before the first step").because(donav1.AnalysisResult_CAUSE_NOT_APPLICABLE)
 			// A new step clears the record's checks, but the result from before the first one remains.
 			if i < len(e.Results) {
