@@ -1,12 +1,16 @@
 package dona_test
 
 import (
+	"context"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -32,12 +36,20 @@ type fleet struct {
 	t       *testing.T
 	client  *http.Client
 	failing sync.Map
+	cutOff  atomic.Bool
 }
 
 func newFleet(t *testing.T, s *donav1.ConfigSnapshot, listening ...string) *fleet {
 	f := &fleet{Network: donatest.NewNetwork(t, s), t: t}
 	base := f.Transport()
 	base.DisableKeepAlives = true // over bufconn, a server occasionally closes an idle connection under a POST
+	dial := base.DialContext
+	base.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
+		if f.cutOff.Load() {
+			return nil, &net.OpError{Op: "dial", Err: syscall.EHOSTUNREACH}
+		}
+		return dial(ctx, network, address)
+	}
 	f.client = &http.Client{Transport: f.Client.Transport(dona.TransportConfig{Base: base})}
 	for _, id := range listening {
 		f.listen(id)
@@ -131,6 +143,36 @@ func TestSilentEndpointIsUsedOnlyWhileItWorks(t *testing.T) {
 		time.Sleep(time.Second)
 		f.expect(10, "v1:10")
 	})
+}
+
+func TestSilentEndpointIsForgottenAfterAMinuteOfFailedConnections(t *testing.T) {
+	for name, c := range map[string]struct {
+		attempts int
+		pause    time.Duration
+		want     string
+	}{
+		"a short partition": {50, time.Second, "v1:10"},
+		"a lost machine":    {70, time.Second, ":10"},
+		"an idle caller":    {70, time.Hour, "v1:10"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := &donav1.ConfigSnapshot{LastResort: &donav1.LastResort{Endpoints: []*donav1.LastResortEndpoint{silentEndpoint("v1")}}}
+				f := newFleet(t, s, "v1")
+				f.cutOff.Store(true)
+				for range c.attempts {
+					f.expect(1, ":1")
+					time.Sleep(c.pause)
+				}
+				f.cutOff.Store(false)
+				f.expect(10, c.want)
+
+				s.LastResort.Endpoints[0].ConfirmedUnixMs = 2 // other callers never lost it
+				f.Publish(s)
+				f.expect(10, "v1:10")
+			})
+		})
+	}
 }
 
 func TestLastResortWhenListedEndpointsRefuse(t *testing.T) {

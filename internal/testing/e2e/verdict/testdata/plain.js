@@ -27,6 +27,8 @@ function statusOf(request) {
     case "stall":
       stalledUntil ??= Date.now() + 2000;
       return Date.now() < stalledUntil && Math.random() < 0.3 ? 500 : 200;
+    case "hides admin":
+      return request.url === "/admin" ? 404 : 200;
     case "crash":
       return request.url === "/report" ? 0 : 200;
   }
