@@ -37,8 +37,11 @@ func releaseAlarms(rollouts *rollout.Controller) (alarms []alarm.Alarm) {
 	return alarms
 }
 
-// alarmRewind reports a sign of lost data until an hour after the last one.
+const rewindAlarm = "store/rewind"
+
+// alarmRewind reports a sign of lost data until an hour after the last one, or a release.
 func (h *Host) alarmRewind(r snapshot.Rewind) {
-	h.alarms.RaiseFor("store/rewind",
-		fmt.Sprintf("the store may have lost data: a client of %s has seen version %d, the store is at %d", r.Name, r.Seen, r.Ours), time.Hour)
+	h.store.Cluster.NoteRewind()
+	h.alarms.RaiseFor(rewindAlarm, fmt.Sprintf("the store may have lost data: a client of %s has seen version %d, the store is at %d; "+
+		"such clients ignore changes, so repeat any that were lost, then run dona store release", r.Name, r.Seen, r.Ours), time.Hour)
 }

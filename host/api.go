@@ -38,6 +38,7 @@ func (h *Host) openAPI(control *api.ControlPlane, checks *healthcheck.Broker, eg
 	o.ControlPlane, o.Checkers = control, &api.CheckerControlPlane{Tasks: checks, Stopping: h.stopping}
 	o.Workers, o.PoolAdmin = &api.WorkerControlPlane{Fleet: egress, Stopping: h.stopping}, &api.PoolAdmin{Pool: egress}
 	o.Published, o.Monitor = egress.Environment, h.store.Cluster.Monitor
+	o.OnCertificate = detectCopies(h.store.Store, h.identity.Issuer())
 	o.Registerer, o.Calls = h.metrics, h.exporter.Calls
 	edge, err := api.NewEdge(o)
 	if err != nil {

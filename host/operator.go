@@ -110,7 +110,7 @@ func operatorOf(o *hostidentity.Operator, newCluster bool) *Operator {
 // AdoptStore adopts a foreign store with the configuration and data directory of
 // a stopped host. It needs no certificate, which a host cannot issue on a foreign
 // store. The next host to use the store writes the audit entry. The warnings name the
-// rollouts that resume.
+// rollouts that are paused.
 func AdoptStore(ctx context.Context, c *config.Config, reason string, log hclog.Logger) (warnings []string, err error) {
 	if _, err := os.Stat(c.DataDir); err != nil && c.Store == "embedded" { // opening it would create a store
 		return nil, fmt.Errorf("%w; pass the host's --config or --data-dir", err)

@@ -43,6 +43,7 @@ type planes struct {
 	feeds      *snapshot.Feeds
 	pool       *pool.Pool
 	strategies *adapter.Strategies
+	recovery   rollout.Recovery
 	loops      []loop.Loop
 }
 
@@ -97,7 +98,7 @@ func (h *Host) wire() error {
 		return err
 	}
 	p.feeds, err = snapshot.New(snapshot.Options{
-		Store: kept, Source: plane.Source(), OnRewind: h.alarmRewind, Lost: h.lost, Grace: c.RestartGrace,
+		Store: kept, Source: plane.Source(), OnRewind: h.alarmRewind, Lost: h.lost, Grace: c.RestartGrace, Overtake: st.Cluster.Overtake,
 		OnLost: func(service string) error { return plane.Renew(context.Background(), service) },
 		Logger: h.log.Named("snapshot"), Registerer: h.metrics,
 	})
@@ -122,6 +123,7 @@ func (h *Host) wire() error {
 		Heard:              p.sessions.Heard,
 		UnconfirmedCallers: roster.Unconfirmed,
 	})
+	p.recovery = rollout.Recovery{Controller: rollouts}
 	h.metrics.MustRegister(rollouts.ServiceMetrics(c.MetricsMaxServices))
 	deployments = delivery.New(delivery.Options{
 		Store: actions, Plane: plane, Audit: st.Audit, Rollouts: rollouts, HostID: st.HostID, Logger: h.log, Registerer: h.metrics,

@@ -25,10 +25,14 @@ func (h *Host) releaseStore(control *api.ControlPlane) func(ctx context.Context,
 		if err != nil {
 			return false, err
 		}
+		if err := h.pauseRestored(ctx); err != nil {
+			return false, err
+		}
 		released, err := h.store.Cluster.Release(ctx, actor, note)
 		if err != nil || !released {
 			return released, err
 		}
+		h.alarms.Clear(rewindAlarm)
 		if err := h.rules.Released(ctx); err != nil {
 			h.log.Warn("cannot clear the list of restored rules", "error", err)
 		}
@@ -49,6 +53,16 @@ func (h *Host) releaseStore(control *api.ControlPlane) func(ctx context.Context,
 		_ = grpc.SetTrailer(ctx, metadata.MD{protocol.WarningKey: append(ruleWarnings, warnings...)}) // fails for a call over HTTP
 		return true, nil
 	}
+}
+
+// pauseRestored runs before clients get restored data. A corrupt rollout does not keep the host from serving.
+func (h *Host) pauseRestored(ctx context.Context) error {
+	err := h.planes.recovery.Run(ctx)
+	if err == nil || h.isTransient(err) {
+		return err
+	}
+	h.log.Error("cannot pause a restored rollout; will retry", "error", err)
+	return nil
 }
 
 // unservedWeights describes each service whose weights name no running variant.
@@ -82,7 +96,7 @@ func unservedWeights(ctx context.Context, control *api.ControlPlane) (warnings [
 		if len(running) > 0 {
 			remedy = fmt.Sprintf("start one, or give the traffic to %s with dona rollout weights", strings.Join(running, " or "))
 		}
-		warnings = append(warnings, fmt.Sprintf("the weights of %s send requests to %s, but no such instance is connected, so requests can fail; %s",
+		warnings = append(warnings, fmt.Sprintf("the weights of %s send requests to %s, but no such instance is connected and free of a quarantine, so requests can fail; %s",
 			service, strings.Join(named, " and "), remedy))
 	}
 	return warnings, nil
@@ -99,12 +113,19 @@ func weightedVariants(tx store.ReadTx, control *api.ControlPlane, service string
 	return variants, err
 }
 
-// runningVariants lists the variants with an endpoint that is known to be alive. A restored store
-// also lists the endpoints of its backup, until they expire.
+// runningVariants lists the variants that are not quarantined and have an endpoint that is known to be
+// alive. A restored store also lists the endpoints of its backup, until they expire.
 func runningVariants(tx store.ReadTx, control *api.ControlPlane, service string) (running []string, err error) {
 	variants, err := control.Plane.Variants(tx, service)
 	if err != nil {
 		return nil, err
+	}
+	quarantine, err := control.Plane.Quarantined(tx, service)
+	if err != nil {
+		return nil, err
+	}
+	for _, q := range quarantine.Variants {
+		variants = slices.DeleteFunc(variants, func(variant string) bool { return variant == q.Variant })
 	}
 	for _, variant := range variants {
 		instances, err := control.Plane.Instances(tx, service, variant)

@@ -49,7 +49,13 @@ func (h *Host) Run(ctx context.Context) error {
 		return fmt.Errorf("start the plugins: %w", err)
 	}
 	defer h.plugins.Stop(context.Background())
-	if err := h.retryTransient(ctx, h.planes.sessions.Start); err != nil {
+	start := func(ctx context.Context) error {
+		if err := h.pauseRestored(ctx); err != nil {
+			return err
+		}
+		return h.planes.sessions.Start(ctx)
+	}
+	if err := h.retryTransient(ctx, start); err != nil {
 		if ctx.Err() != nil {
 			h.removeAddressFile()
 			return nil

@@ -25,6 +25,8 @@ var (
 		"identity-ca-cert", "identity-ca-key", "attestation-key"}
 )
 
+const replicationOnlyFlag = "redis-replication-only"
+
 // initSettings are the flags of dona-host init.
 type initSettings struct {
 	given  map[string]string // by host flag
@@ -43,6 +45,7 @@ func (s *initSettings) register(flags *flag.FlagSet) {
 	for _, name := range initPathFlags {
 		flags.Func(name, "", func(v string) (err error) { s.given[name], err = filepath.Abs(v); return err })
 	}
+	flags.BoolFunc(replicationOnlyFlag, "", func(v string) error { s.given[replicationOnlyFlag] = v; return nil })
 	flags.Func("san", "", func(v string) error {
 		s.given["identity-sans"] = strings.TrimPrefix(s.given["identity-sans"]+","+v, ",")
 		return nil
@@ -53,7 +56,7 @@ func (s *initSettings) register(flags *flag.FlagSet) {
 
 func initFlagHelp() string {
 	var help strings.Builder
-	for _, name := range slices.Concat(initValueFlags[1:], initPathFlags) {
+	for _, name := range slices.Concat(initValueFlags[1:], []string{replicationOnlyFlag}, initPathFlags) {
 		help.WriteString("  --" + name + "\n")
 	}
 	return help.String()

@@ -101,6 +101,7 @@ func (s *ControlPlane) WatchConfig(req *donav1.WatchConfigRequest, stream donav1
 		return err
 	}
 	defer leave()
+	s.noteEpoch(ctx, req.Service)
 	client := reporter(ctx).Name(req.ClientId)
 	origin := originOf(ctx, req.CallerRegion)
 	sub, err := s.Feeds.Subscribe(req.Service, snapshot.Watcher{

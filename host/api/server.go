@@ -9,6 +9,7 @@ package api
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net/http"
@@ -61,8 +62,10 @@ type Options struct {
 	Reauthorise  time.Duration       // interval between checks of an open connection's certificate; 0 = 30 min
 	Revocations  Revocations         // nil = no certificate is revoked
 	Roles        *access.Mapping     // nil = only Dodona's own ID paths have roles
-	Monitor      *cluster.Monitor    // nil = the store is not shared
-	Alarms       *alarm.Set          // gets the clients with an unsupported version; may be nil
+	Monitor      *cluster.Monitor    // optional
+
+	OnCertificate func(*x509.Certificate) // gets a gRPC client's verified certificate before its first call; optional
+	Alarms        *alarm.Set              // gets the clients with an unsupported version; may be nil
 }
 
 // Edge is the host's API on all transports, with shared limits and metrics.
@@ -93,7 +96,7 @@ func NewEdge(o Options) (*Edge, error) {
 	guard, err := admission.New(admission.Options{
 		Dev: o.Dev, Plaintext: o.Plaintext, Identity: o.Identity, TrustDomain: o.TrustDomain,
 		Roles: o.Roles, Revocations: o.Revocations, Reauthorise: o.Reauthorise, Tokens: tokens,
-		Policy: ruleFor, WaitingForStore: o.ControlPlane == nil, Monitor: o.Monitor,
+		Policy: ruleFor, WaitingForStore: o.ControlPlane == nil, Monitor: o.Monitor, OnCertificate: o.OnCertificate,
 		OnBacklog: func() {
 			if o.ControlPlane != nil && o.ControlPlane.Sessions != nil {
 				o.ControlPlane.Sessions.AwaitReconnects()

@@ -51,6 +51,7 @@ var titles = map[string]string{
 	"preview.create":        "Preview created",
 	"primary.set":           "Primary chosen",
 	"quarantine.lift":       "Quarantine lifted",
+	"quarantine.restore":    "Quarantine restored",
 	"region.delete":         "Region deleted",
 	"region.set":            "Region changed",
 	"release.create":        "Release created",

@@ -52,8 +52,8 @@ func (n *Node) Release(ctx context.Context, actor, reason string) (released bool
 		if _, err := store.Load(tx, adoptedKey, &record); err != nil {
 			return err
 		}
-		restored, err := confirmRestore(tx)
-		if released = record.Held || restored; err != nil || !released {
+		released, err = confirmRestore(tx, record.Held || n.rewound.Load())
+		if err != nil || !released {
 			return err
 		}
 		record.Held = false
@@ -67,18 +67,14 @@ func (n *Node) Release(ctx context.Context, actor, reason string) (released bool
 	if err != nil {
 		return false, err
 	}
-	if n.Monitor != nil {
-		_ = n.Monitor.refresh(ctx) // otherwise its next poll does
-	}
+	n.rewound.Store(false)
+	_ = n.Monitor.refresh(ctx) // otherwise its next poll does
 	return released, nil
 }
 
 // RecordAdoptions does so for each generation that begins while the host runs, and
 // says again whose the data is. It returns an error when that is somebody else.
 func (n *Node) RecordAdoptions(ctx context.Context) error {
-	if n.Monitor == nil {
-		return nil
-	}
 	notice := n.store.Watch(ctx, adoptedPrefix) // all fire when there is a new link to the server
 	retry := time.NewTimer(0)
 	defer retry.Stop()

@@ -6,7 +6,6 @@ package cluster
 
 import (
 	"crypto/rand"
-	"strings"
 	"sync/atomic"
 
 	"github.com/hashicorp/go-hclog"
@@ -29,6 +28,8 @@ type Options struct {
 	Alarms      *alarm.Set   // optional
 	Logger      hclog.Logger // optional
 
+	ReplicationOnly bool // store.redis.replication_only
+
 	// Plugins lists what is installed, for the membership record. Optional; must not block.
 	Plugins func() *statev1.HostPlugins
 }
@@ -36,7 +37,7 @@ type Options struct {
 // A Node is this host's part in the cluster. A host with an embedded store is a
 // cluster of one.
 type Node struct {
-	Monitor *Monitor // nil for an embedded store that has never been foreign
+	Monitor *Monitor
 
 	o       Options
 	store   store.Store
@@ -45,6 +46,7 @@ type Node struct {
 	silence silence // likewise
 
 	replicasRecorded atomic.Bool
+	rewound          atomic.Bool // see NoteRewind
 }
 
 // New returns a Node. It does not access the store.
@@ -54,9 +56,6 @@ func New(o Options) *Node {
 	}
 	// A host must be able to start and keep its leases on a full or busy store.
 	n := &Node{o: o, store: store.Prioritized(o.Store, store.Critical), process: rand.Text()}
-	info := o.Store.Info()
-	if o.Shared || info.Adoption != nil || strings.HasPrefix(info.State, "foreign") {
-		n.Monitor = newMonitor(n.store, o.Shared)
-	}
+	n.Monitor = newMonitor(n.store, o.Shared)
 	return n
 }

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -45,16 +46,20 @@ func newMonitor(s store.Store, shared bool) *Monitor {
 func (m *Monitor) Down() bool { return m != nil && m.down.Load() }
 
 // Held reports whether the store was adopted and has not been released. It is true as soon
-// as adopted data can be read, so checking it before a send keeps that data from clients.
+// as adopted data can be read, so checking it before a send keeps that data from clients. It is
+// also true for a foreign embedded store, because what the host has cached of that is outdated.
 func (m *Monitor) Held() bool {
 	if m == nil {
 		return false
 	}
-	if a := m.store.Info().Adoption; a != nil {
+	info := m.store.Info()
+	if a := info.Adoption; a != nil {
 		m.adopted.Store(a.Generation)
 	}
-	return m.adopted.Load() > m.released.Load()
+	return m.awaitsRelease() || !m.shared && strings.HasPrefix(info.State, "foreign")
 }
+
+func (m *Monitor) awaitsRelease() bool { return m.adopted.Load() > m.released.Load() }
 
 // OnInterrupt calls f, unless stop is called first, when a stream of configuration has to
 // end because the store is down or held.
@@ -66,7 +71,7 @@ func (m *Monitor) OnInterrupt(f func()) (stop func() bool) {
 
 // Alarms reports a missing release.
 func (m *Monitor) Alarms() []alarm.Alarm {
-	if !m.Held() {
+	if !m.Held() || !m.awaitsRelease() {
 		return nil
 	}
 	return []alarm.Alarm{{

@@ -14,8 +14,8 @@ import (
 // replicasKey is the record of how many replicas hard writes wait for.
 const replicasKey = adoptedPrefix + "replicas"
 
-// RecordReplicas audits a change of store.redis.replicas, because lowering it weakens
-// durability. The first host that starts with a different value writes the entry.
+// RecordReplicas audits a change of store.redis.replicas or store.redis.replication_only, because
+// both can weaken durability. The first host that starts with a different value writes the entry.
 func (n *Node) RecordReplicas(ctx context.Context) error {
 	if !n.o.Shared {
 		return nil
@@ -45,15 +45,19 @@ func (n *Node) recordReplicasOnce(ctx context.Context) error {
 	return audit.Guard(n.store).Update(ctx, store.Hard, func(tx store.Tx) error {
 		var have statev1.Replicas
 		known, err := store.Load(tx, replicasKey, &have)
-		now := uint32(n.o.Replicas)
-		if err != nil || known > 0 && have.Count == now {
+		now := &statev1.Replicas{Count: uint32(n.o.Replicas), ReplicationOnly: n.o.ReplicationOnly}
+		sameChoice := have.ReplicationOnly == now.ReplicationOnly
+		unchanged := known > 0 && have.Count == now.Count && sameChoice
+		if err != nil || unchanged {
 			return err
 		}
-		if err := store.Save(tx, replicasKey, &statev1.Replicas{Count: now}); err != nil || known == 0 {
+		if err := store.Save(tx, replicasKey, now); err != nil || known == 0 && sameChoice {
 			return err
 		}
-		return n.o.Audit.Append(tx, audit.HostChain, audit.Entry{Kind: "store.replicas", Actor: "host:" + n.o.HostID, Detail: map[string]string{
-			"from": strconv.FormatUint(uint64(have.Count), 10), "to": strconv.FormatUint(uint64(now), 10),
-		}})
+		detail := map[string]string{"from": strconv.FormatUint(uint64(have.Count), 10), "to": strconv.FormatUint(uint64(now.Count), 10)}
+		if !sameChoice {
+			detail["replication_only"] = strconv.FormatBool(now.ReplicationOnly)
+		}
+		return n.o.Audit.Append(tx, audit.HostChain, audit.Entry{Kind: "store.replicas", Actor: "host:" + n.o.HostID, Detail: detail})
 	})
 }

@@ -67,12 +67,13 @@ func (n *Node) RecordRestore(ctx context.Context) error {
 	})
 }
 
-// confirmRestore reports whether a restored backup was waiting for its release.
-func confirmRestore(tx store.Tx) (bool, error) {
+// confirmRestore records a release, and reports whether anything was waiting for one. waiting says that
+// something other than a restored backup is.
+func confirmRestore(tx store.Tx, waiting bool) (bool, error) {
 	record, err := loadRestored(tx)
-	if err != nil || !record.Unconfirmed {
+	if err != nil || !record.Unconfirmed && !waiting {
 		return false, err
 	}
-	record.Unconfirmed = false
+	record.Unconfirmed, record.ReleasedMs = false, tx.Now().UnixMilli()
 	return true, store.Save(tx, restoredKey, record)
 }

@@ -43,7 +43,8 @@ type Config struct {
 	Environment     string // that workers and checkers have to be of; empty = that of the first one
 	Store           string // "embedded", or a URL that Redis is parsed from
 	Redis           redistarget.Target
-	RedisReplicas   int // that hard writes wait for
+	RedisReplicas   int  // that hard writes wait for
+	ReplicationOnly bool // the operator accepts a Redis whose disk does not protect those writes
 	TrustDomain     string
 	AttestationKey  string        // file of the key that reports are signed with; empty = in DataDir
 	AuditKeep       time.Duration // that entries stay in the store
@@ -265,6 +266,9 @@ func Settings() []Setting {
 				c.RedisReplicas = n
 				return nil
 			}},
+		{Key: "store.redis.replication_only", Flag: "redis-replication-only", Default: "false", Bool: true,
+			Help: "accept a Redis without a synchronous append-only file, whose replicas alone protect the data; audited",
+			set:  boolean(func(c *Config) *bool { return &c.ReplicationOnly })},
 		{Key: "store.redis.password_file", Flag: "redis-password-file", Default: "", path: true,
 			Help: "file containing the Redis password",
 			set:  text(func(c *Config) *string { return &c.Redis.PasswordFile })},
@@ -465,6 +469,9 @@ func (c *Config) checkStore(where func(key string) string) (problems []Problem) 
 		if err := c.Redis.Check(); err != nil {
 			key, text, _ := strings.Cut(err.Error(), ": ")
 			problems = append(problems, Problem{Where: where(key), Key: key, Text: text})
+		}
+		if key := "store.redis.replication_only"; c.ReplicationOnly && c.RedisReplicas == 0 {
+			problems = append(problems, Problem{Where: where(key), Key: key, Text: "requires a replica; set store.redis.replicas to the number of replicas"})
 		}
 		return problems
 	}

@@ -85,6 +85,10 @@ type Options struct {
 	Grace  time.Duration
 	OnLost func(name string) error
 
+	// Overtake makes the store's next revision exceed a version that a watcher has, or returns false if
+	// it may not. The Source then renews the name. Optional.
+	Overtake func(ctx context.Context, version uint64) (bool, error)
+
 	// OnRewind is called for each sign of a rewound store, at most once a second
 	// for a name, on a goroutine of a feed or a watcher; it must be quick.
 	OnRewind func(Rewind)
@@ -108,6 +112,8 @@ type Feeds struct {
 	gap   Gap
 	over  time.Time           // when the grace of gap ends
 	lost  map[string]struct{} // names that OnLost was called for in gap
+
+	skipped Gap // what Overtake has skipped; guarded by gapMu
 
 	mu    sync.Mutex // guards feeds and the watcher counts; held for map work only
 	feeds map[string]*feed

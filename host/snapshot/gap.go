@@ -11,7 +11,7 @@ func (f *Feeds) lostUntil(version uint64) (over time.Time, lost bool) {
 	f.gapMu.Lock()
 	defer f.gapMu.Unlock()
 	f.lookForGap()
-	return f.over, f.gap.holds(version)
+	return f.over, f.gap.holds(version) || f.skipped.holds(version)
 }
 
 // gapNow returns how far the newest gap goes: it tells gaps apart.

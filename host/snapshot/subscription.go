@@ -20,6 +20,7 @@ type Subscription struct {
 	lastChecksum []byte
 	delta        bool // takes deltas
 	begun        bool
+	ahead        bool   // the store has lost the client's version, and has not overtaken it
 	seen         uint64 // version handed out last
 	closed       atomic.Bool
 
@@ -61,6 +62,9 @@ func (s *Subscription) Next(ctx context.Context) (*Frame, error) {
 		}
 		select {
 		case <-changed:
+		case <-s.retryOvertake():
+			next, _ := s.overtake(ctx, fd.current.Load()) // an error leads to the next attempt
+			s.ahead = next == nil
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-over:
@@ -126,7 +130,7 @@ func (s *Subscription) first(ctx context.Context, cur *published) (*Frame, error
 // fromTheFuture serves a client that holds a newer version than is published
 // here. Either this feed is only behind the store: then it catches up first. Or
 // the store itself is behind what the client has seen: a sign that it was
-// rewound, and the client gets what there is.
+// rewound. Unless it may overtake the client, the client gets what there is.
 func (s *Subscription) fromTheFuture(ctx context.Context, cur *published) (*published, error) {
 	fd := s.feed
 	head, revision, err := fd.peek(ctx)
@@ -137,9 +141,15 @@ func (s *Subscription) fromTheFuture(ctx context.Context, cur *published) (*publ
 	if version < s.last {
 		// A name without a head may have been given up since; only the store's own
 		// revision tells then.
-		if version != 0 || revision < s.last {
-			fd.rewound(Rewind{Name: fd.name, Client: s.client, Seen: s.last, Ours: version, Certain: revision < s.last})
+		if version == 0 && revision >= s.last {
+			return cur, nil
 		}
+		next, err := s.overtake(ctx, cur)
+		if next != nil || err != nil {
+			return next, err
+		}
+		s.ahead = true
+		fd.rewound(Rewind{Name: fd.name, Client: s.client, Seen: s.last, Ours: version, Certain: revision < s.last})
 		return cur, nil
 	}
 	return fd.await(ctx, cur, version)

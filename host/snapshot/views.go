@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"time"
 
@@ -51,11 +52,15 @@ func (s *Subscription) leaveOtherView(ctx context.Context, cur *published) (*pub
 	fd := s.feed
 	source, hasViews := fd.feeds.o.Source.(viewSource)
 	hasVersion := s.last == cur.built.Version && len(s.lastChecksum) > 0
-	if !hasViews || !hasVersion || len(cur.views) == 0 {
+	if !hasViews || !hasVersion {
 		return cur, nil
 	}
 	if selected, _ := s.selectView(cur); bytes.Equal(s.lastChecksum, selected.built.Checksum) {
 		return cur, nil
+	}
+	if len(cur.views) == 0 { // two restores of one backup can give one version different contents
+		next, err := s.overtake(ctx, cur)
+		return cmp.Or(next, cur), err
 	}
 	if err := source.Renew(ctx, fd.name); err != nil {
 		return nil, err

@@ -135,6 +135,7 @@ func (s *Service) stream(ctx context.Context, a *attempt) error {
 	req := s.watchRequest(id)
 	if !a.isProbe() {
 		s.resume(req, a.start)
+		ctx = s.withPrimaryEpoch(ctx, a.start)
 	}
 	stream, err := donav1.NewControlPlaneClient(h.conn).WatchConfig(ctx, req)
 	if err != nil {

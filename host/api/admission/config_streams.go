@@ -22,7 +22,7 @@ var ErrStoreDown = &refusal.Error{Kind: refusal.Unavailable, Reason: "store", Ca
 	Text: "the store is unavailable, so this host cannot send updates; try another host"}
 
 var errHeld = &refusal.Error{Kind: refusal.Unavailable, Reason: "store",
-	Text: "the store was adopted; configuration is withheld until an operator runs dona store release"}
+	Text: "the store was adopted or is foreign; configuration is withheld until an operator runs dona store release"}
 
 // watchesConfig reports whether a stream stays open without reading the store, so that its
 // client would not notice that updates have stopped.

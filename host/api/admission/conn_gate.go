@@ -216,6 +216,9 @@ func (p *peerConn) watchCertificate() {
 	if p.certs == nil {
 		return
 	}
+	if inspect := p.gate.opts.OnCertificate; inspect != nil {
+		inspect(p.certs[0])
+	}
 	p.mu.Lock()
 	p.timer = time.AfterFunc(p.nextCheck(time.Now()), p.recheck)
 	p.mu.Unlock()

@@ -29,6 +29,7 @@ type Options struct {
 	Revocations    Revocations
 	Reauthorise    time.Duration
 	Tokens         *access.Tokens // verifies API tokens
+	OnCertificate  func(*x509.Certificate)
 
 	Policy          func(method string, c *authz.Caller) Rule // must deny unknown methods
 	WaitingForStore bool                                      // reject every method that is not in worksWithoutStore

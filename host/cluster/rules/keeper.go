@@ -168,7 +168,7 @@ func (k *Keeper) poll(ctx context.Context, keys []string, all bool) (err error) 
 	if err != nil {
 		return err
 	}
-	keys = append(keys, more...)
+	keys = append(k.o.Kinds.withSecond(keys), more...)
 	slices.Sort(keys)
 	if err := k.reconcile(ctx, slices.Compact(keys)); err != nil {
 		return err
@@ -230,9 +230,9 @@ func (k *Keeper) allKeys(ctx context.Context) (keys []string, err error) {
 
 func compareAll(ctx context.Context, st store.Store, kinds Kinds, c *Copy, keys []string) (all []comparison, err error) {
 	for batch := range slices.Chunk(keys, readBatch) {
-		fetch := slices.Clone(batch)
+		var fetch []string
 		for _, key := range batch {
-			fetch = append(fetch, stampPrefix+key)
+			fetch = append(fetch, recordKey(key), stampPrefix+key)
 		}
 		results := make([]comparison, len(batch))
 		err := st.View(ctx, func(tx store.ReadTx) (err error) {

@@ -25,7 +25,8 @@ import (
 func (e *editor) route(service string, regions ...string) {
 	e.Helper()
 	must(e, e.store.Update(e.Context(), store.Hard, func(tx store.Tx) error { return e.plane.Ensure(tx, service) }))
-	must(e, e.plane.SetIngress(e.Context(), "admin", &donav1.SetIngressRequest{Service: service, Host: "pay.example.org", AllowedRegions: regions}))
+	req := &donav1.SetIngressRequest{Service: service, Host: "pay.example.org", AllowedRegions: regions, ClearRegions: len(regions) == 0}
+	must(e, e.plane.SetIngress(e.Context(), "admin", req))
 }
 
 func (e *editor) unroute(service string) {
@@ -86,7 +87,10 @@ func TestEveryKindIsRestoredWithAnAuditEntry(t *testing.T) {
 	e.allow("fr")
 	e.share("pay", "orders")
 	e.route("pay", "fr")
-	e.flag(true)
+	hidden := flagRequest(true)
+	hidden.Rule.Disabled = true
+	must(t, e.plane.Flags.Set(t.Context(), "admin", hidden))
+	e.quarantine("v2", true)
 	e.plaintext(false)
 	for _, kind := range rulekinds.All(e.plane, e.log) {
 		t.Run(kind.Key, func(t *testing.T) {
@@ -100,7 +104,7 @@ func TestEveryKindIsRestoredWithAnAuditEntry(t *testing.T) {
 					must(t, err)
 					subject = subjects[0]
 				}
-				key := kind.Key
+				key := strings.TrimPrefix(kind.Key, rules.Second)
 				for part := range strings.SplitSeq(subject, "/") {
 					key = strings.Replace(key, "*", part, 1)
 				}
@@ -156,7 +160,7 @@ func TestRefillingAnAdoptedStoreLoosensNothing(t *testing.T) {
 	h.review()
 
 	h = start(t, heldStore{memory(t)}, dir)
-	err := h.plane.SetIngress(t.Context(), "admin", &donav1.SetIngressRequest{Service: "pay", Host: "pay.example.org"})
+	err := h.plane.SetIngress(t.Context(), "admin", &donav1.SetIngressRequest{Service: "pay", Host: "pay.example.org", ClearRegions: true})
 	if !refusal.Is(err, refusal.Precondition) {
 		t.Errorf("an ingress rule without its regions: %v", err)
 	}

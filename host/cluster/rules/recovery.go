@@ -25,7 +25,7 @@ const (
 	// recent is the age up to which a copy is not worth a warning.
 	recent = time.Minute
 
-	allRules = "regions, residency policies, sharing lists, plaintext settings, primaries, ingress rules, server-only flags and revocations"
+	allRules = "regions, residency policies, sharing lists, plaintext settings, primaries, ingress rules, server-only and disabled flags, quarantines and revocations"
 
 	incompleteWarning = "this host's copy of the rules is incomplete, because " + fileName + " was truncated or corrupt; " +
 		"if the store has lost data too, check the " + allRules

@@ -1,7 +1,7 @@
 // Package rules keeps each host's copy of the rules that limit what callers may reach: regions,
 // residency policies, sharing lists, plaintext settings, the primaries of TCP services, ingress
-// rules, server-only flags and revocations. When the store loses a change of one, by a failover, a
-// restore or an adoption, the hosts write it back before they read anything else.
+// rules, server-only and disabled flags, quarantines and revocations. When the store loses a change of
+// one, by a failover, a restore or an adoption, the hosts write it back before they read anything else.
 //
 // Beside each record with rules, the store has a stamp: the rules' values, and when each last
 // changed. The later change wins, whether it tightens, loosens or removes a rule. Package host
@@ -32,6 +32,10 @@ const (
 	// bring a removed rule back.
 	removalKept = 400 * 24 * time.Hour
 
+	// Second begins the Key of a second kind for the same records. That kind has its own stamps, which
+	// a host that does not know it leaves alone.
+	Second = "second/"
+
 	// RestoreReason is the reason in the audit entry of a rule that was written back.
 	RestoreReason = residency.RestoreReason
 )
@@ -57,6 +61,8 @@ type Kind struct {
 	// Hides says that the rule hides a record whose content is not kept. It waits for a missing
 	// record, and its removal is not restored, because the content may have changed before that.
 	Hides bool
+	// Deleted returns the rule that a deletion of the record leaves, or nil. It requires Hides. Optional.
+	Deleted func(subject string) *Rule
 	// Revokes says that the rule applies even after a return to a release that keeps no copy.
 	Revokes bool
 	// Unrestricts reports whether a change drops a restriction by omitting it. Optional.
@@ -229,9 +235,21 @@ func (k *Kind) retime(stored, stamp, copied []*Rule) (_, _ []*Rule) {
 	return stored, copied
 }
 
+func recordKey(key string) string { return strings.TrimPrefix(key, Second) }
+
+// withSecond adds the keys of the second kinds.
+func (kinds Kinds) withSecond(keys []string) []string {
+	for _, key := range keys {
+		if kind, _ := kinds.of(Second + key); kind != nil {
+			keys = append(keys, Second+key)
+		}
+	}
+	return keys
+}
+
 // load returns a record and its stamp.
 func load(tx store.ReadTx, key string) (store.Record, []*Rule, error) {
-	records, err := tx.GetMany(key, stampPrefix+key)
+	records, err := tx.GetMany(recordKey(key), stampPrefix+key)
 	if err != nil {
 		return store.Record{}, nil, err
 	}

@@ -122,7 +122,7 @@ func (k *Keeper) stamp(ctx context.Context, tx store.Tx, before map[string]store
 	if len(before) == 0 {
 		return nil, nil
 	}
-	keys := slices.Sorted(maps.Keys(before))
+	keys := k.o.Kinds.withSecond(slices.Sorted(maps.Keys(before)))
 	stamps := make([]string, len(keys))
 	for i, key := range keys {
 		stamps[i] = stampPrefix + key
@@ -132,7 +132,7 @@ func (k *Keeper) stamp(ctx context.Context, tx store.Tx, before map[string]store
 	}
 	changed := map[string][]*Rule{}
 	for _, key := range keys {
-		previous, changes, err := k.changes(tx, key, before[key])
+		previous, changes, err := k.changes(tx, key, before[recordKey(key)])
 		if err != nil {
 			return nil, err
 		}
@@ -152,7 +152,7 @@ func (k *Keeper) stamp(ctx context.Context, tx store.Tx, before map[string]store
 
 // changes uses the host's clock, because the store's can be far ahead until the store is restored.
 func (k *Keeper) changes(tx store.ReadTx, key string, before store.Record) (previous, changes []*Rule, err error) {
-	kind, _ := k.o.Kinds.of(key)
+	kind, subject := k.o.Kinds.of(key)
 	after, stamp, err := load(tx, key)
 	if err != nil {
 		return nil, nil, err
@@ -172,6 +172,13 @@ func (k *Keeper) changes(tx store.ReadTx, key string, before store.Record) (prev
 	if err != nil {
 		return nil, nil, corruption.Ignore(err)
 	}
+	var left *Rule
+	if kind.Deleted != nil && before.Exists() && !after.Exists() {
+		left = kind.Deleted(subject)
+	}
+	if left != nil {
+		found = []*Rule{left}
+	}
 	for _, name := range names(found, previous) {
 		rule, old := find(found, name), find(previous, name)
 		if sameValue(rule, old) {
@@ -179,7 +186,9 @@ func (k *Keeper) changes(tx store.ReadTx, key string, before store.Record) (prev
 		}
 		latest := max(old.GetChangedMs(), find(k.o.Copy.rules(key), name).GetChangedMs())
 		change := newRule(name, rule.GetValue(), max(now.UnixMilli(), latest+1))
-		if kind.Hides && !after.Exists() { // a backup can bring the record back
+		if left != nil {
+			change.ExpiresMs = change.ChangedMs + removalKept.Milliseconds()
+		} else if kind.Hides && !after.Exists() { // a backup can bring the record back
 			change.Value = old.Value
 		}
 		changes = append(changes, change)

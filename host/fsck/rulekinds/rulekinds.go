@@ -20,6 +20,8 @@ func All(plane *service.Plane, log *audit.Log) rules.Kinds {
 		plane.Connections.Rules(),
 		plane.IngressRules(),
 		plane.Flags.ServerOnlyRules(),
+		plane.Flags.DisabledRules(),
+		service.QuarantineRules(plane),
 		identity.RevocationRules(log),
 		identity.TokenRules(log),
 		access.TokenRules(log),

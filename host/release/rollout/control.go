@@ -118,6 +118,9 @@ func (c *Controller) carryOut(tx store.Tx, actor, service string, cmd command) (
 	if s == nil {
 		return nil, None, refusal.New(refusal.NotFound, "service %s has no rollout", service)
 	}
+	if err := (Recovery{c}).checkContinues(tx, service, s.state, op); err != nil {
+		return nil, None, err
+	}
 	s.evidence.Op, s.evidence.OpReason, s.evidence.withdrawal = op, cmd.reason, cmd.withdrawal
 	d := Step(s.state, s.evidence, s.now)
 	if d.Refused != "" {

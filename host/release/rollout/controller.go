@@ -184,6 +184,9 @@ const (
 
 // round ticks every live rollout once.
 func (c *Controller) round(ctx context.Context, only scope) {
+	if err := (Recovery{c}).Run(ctx); err != nil {
+		c.failed(ctx, "recover", "", err)
+	}
 	var live, unverified []store.Entry
 	var pending, failing []string
 	var revision uint64

@@ -71,6 +71,9 @@ func (s State) input(e Evidence, now time.Time) *verdict.Input {
 			Crashes: s.crashes, GoneSince: s.GoneSince, Gone: s.Gone,
 		},
 	}
+	if s.pausedAtZero() { // it is no search for the cause of a symptom
+		in.Pause = nil
+	}
 	if s.inStep() {
 		in.TimeLeft = s.timeLeft()
 	}

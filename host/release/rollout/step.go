@@ -259,7 +259,7 @@ func (d *Decision) stall(e Evidence, elapsed time.Duration, why string) bool {
 // cannot be decided without it. A paused rollout stays paused.
 func (d *Decision) obtainBaseline(in *verdict.Input) bool {
 	i := slices.IndexFunc(d.Checks, func(c Check) bool { return c.effects.NeedsBaseline })
-	if i < 0 {
+	if i < 0 || d.Next.pausedAtZero() {
 		return false
 	}
 	n := &d.Next

@@ -20,11 +20,6 @@ import (
 // maxFormer limits the unfenced endpoints that are remembered.
 const maxFormer = 32
 
-// nextEpoch is by the clock, so that a choice after a restore is later than those that the store has lost.
-func (c Editor) nextEpoch(rule *statev1.TcpRule) uint64 {
-	return max(rule.GetEpoch()+1, uint64(c.tx.Now().UnixMilli()))
-}
-
 // noteSwitch completes a record whose primaries may differ from the stored ones. It keeps an epoch
 // that has been set already.
 func (c Editor) noteSwitch(record *statev1.Connections) error {
@@ -46,7 +41,7 @@ func (c Editor) noteSwitch(record *statev1.Connections) error {
 	}
 	changed := len(chosen) > 0 || len(replaced) > 0 || rule.Balanced != before.GetBalanced()
 	if changed && rule.Epoch == before.GetEpoch() {
-		rule.Epoch = c.nextEpoch(rule)
+		c.beginEpoch(record)
 	}
 	record.Handover = previous.Handover
 	if rule.Balanced {

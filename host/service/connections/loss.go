@@ -26,8 +26,6 @@ const (
 	// reportTime is how long after a loss a port's report replaces a primary. Without a limit, a
 	// compromised replica could take the writes at any later time.
 	reportTime = time.Hour
-	// maxEpoch leaves room for later choices.
-	maxEpoch = 1 << 53
 
 	withdrawnReason = "the store has lost data, and no copy of the rules survived"
 )
@@ -41,8 +39,8 @@ func (g Group) Order() (epoch uint64, lost bool) {
 	return max(g.rule.Epoch, 1), g.rule.Lost && !g.rule.Balanced && len(g.callers.assigned(g.rule)) == 0
 }
 
-func chosenBefore(rule *statev1.TcpRule, loss time.Time) bool {
-	return !loss.IsZero() && rule.Epoch < uint64(loss.UnixMilli())
+func chosenBefore(record *statev1.Connections, loss time.Time) bool {
+	return !loss.IsZero() && record.ChosenMs < loss.UnixMilli()
 }
 
 // distrust implements rules.Kind.Distrust.
@@ -58,7 +56,7 @@ func (m *Manager) distrust(tx store.Tx, service string, loss time.Time) error {
 		return nil
 	}
 	ids, err := m.alternatives(tx, service, record.Tcp)
-	if err != nil || len(ids) == 0 || !chosenBefore(record.Tcp, loss) {
+	if err != nil || len(ids) == 0 || !chosenBefore(record, loss) {
 		return corruption.Ignore(err)
 	}
 	return c.withdraw(record)
@@ -119,7 +117,7 @@ func (c Editor) noteStranger(beat *donav1.EndpointHeartbeat) error {
 	if err != nil {
 		return err
 	}
-	recent := chosenBefore(rule, loss) && c.tx.Now().Sub(loss) < reconnectTime
+	recent := chosenBefore(record, loss) && c.tx.Now().Sub(loss) < reconnectTime
 	primaries := allPrimaries(rule)
 	switch {
 	case len(primaries) == 0 && (recent || beat.Reconnected):
@@ -132,7 +130,7 @@ func (c Editor) noteStranger(beat *donav1.EndpointHeartbeat) error {
 
 // adoptReported takes the primaries that a port enforces, if they are from a choice that the store has lost.
 func (c Editor) adoptReported(endpoint string, reported *donav1.PrimaryAssignment) error {
-	if len(reported.GetByRegion()) == 0 || reported.Epoch > maxEpoch {
+	if len(reported.GetByRegion()) == 0 || !isPlausible(c.tx, reported.Epoch) {
 		return nil
 	}
 	record, err := c.load()
@@ -141,13 +139,16 @@ func (c Editor) adoptReported(endpoint string, reported *donav1.PrimaryAssignmen
 	}
 	rule := record.Tcp
 	withdrawn := rule.Lost && len(rule.Primaries) == 0
-	if rule.Balanced || reported.Epoch <= rule.Epoch && !withdrawn {
+	if reported.Epoch <= rule.Epoch && !withdrawn {
 		return nil
 	}
 	loss, _, err := cluster.LastLoss(c.tx)
-	outdated := chosenBefore(rule, loss) && c.tx.Now().Sub(loss) < reportTime
-	if err != nil || !withdrawn && !outdated {
+	outdated := chosenBefore(record, loss) && c.tx.Now().Sub(loss) < reportTime
+	if err != nil {
 		return err
+	}
+	if rule.Balanced || !withdrawn && !outdated {
+		return c.NoteEpoch(reported.Epoch)
 	}
 	previous := allPrimaries(rule)
 	rule.Epoch, rule.Primaries = reported.Epoch, map[string]*statev1.PrimaryEndpoint{}
@@ -171,7 +172,7 @@ func (c Editor) possiblyFormer(rule *statev1.TcpRule) (ids []primaryID, err erro
 
 // saveRecovered stores an earlier choice. Unlike a new one, it keeps its epoch, and fences nothing.
 func (c Editor) saveRecovered(record *statev1.Connections) error {
-	record.Service, record.Handover = c.service, nil
+	record.Service, record.Handover, record.ChosenMs = c.service, nil, 0
 	if err := c.listByProbe(record); err != nil {
 		return err
 	}

@@ -73,7 +73,7 @@ func (c Editor) SetPrimary(actor, id, callerRegion string) error {
 	if err := c.completeSwitch(actor, groups, rule, to, callerRegion); err != nil {
 		return err
 	}
-	rule.Epoch = c.nextEpoch(rule) // even for the stored primary, since callers may know of one that the store has lost
+	c.beginEpoch(record) // even for the stored primary, since callers may know of one that the store has lost
 	if err := c.save(record); err != nil {
 		return err
 	}

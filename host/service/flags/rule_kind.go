@@ -15,11 +15,13 @@ import (
 func (m *Manager) ServerOnlyRules() rules.Kind {
 	return rules.Kind{
 		Key: Key("*", "*"), Hides: true, Numerous: true, Read: readServerOnly, Restore: m.restoreServerOnly, Describe: describeServerOnly,
-		Subjects: func(tx store.ReadTx) (subjects []string, err error) {
-			err = m.services.EachMember(tx, Index, func(service, flag string) { subjects = append(subjects, service+"/"+flag) })
-			return subjects, err
-		},
+		Subjects: m.subjects,
 	}
+}
+
+func (m *Manager) subjects(tx store.ReadTx) (subjects []string, err error) {
+	err = m.services.EachMember(tx, Index, func(service, flag string) { subjects = append(subjects, service+"/"+flag) })
+	return subjects, err
 }
 
 func readServerOnly(record store.Record) ([]*rules.Rule, error) {
@@ -31,13 +33,20 @@ func readServerOnly(record store.Record) ([]*rules.Rule, error) {
 }
 
 func (m *Manager) restoreServerOnly(tx store.Tx, actor, subject string, _ []*rules.Rule) error {
+	return m.restore(tx, actor, subject, func(state *statev1.FlagState) {
+		state.Info = cmp.Or(state.Info, new(donav1.FlagInfo))
+		state.Info.ServerOnly = true
+	})
+}
+
+// restore applies a rule to a flag, if that exists.
+func (m *Manager) restore(tx store.Tx, actor, subject string, apply func(*statev1.FlagState)) error {
 	service, flag, _ := strings.Cut(subject, "/")
 	var state statev1.FlagState
 	if version, err := stored.Load(tx, Key(service, flag), &state); err != nil || version == 0 {
 		return err
 	}
-	state.Info = cmp.Or(state.Info, new(donav1.FlagInfo))
-	state.Info.ServerOnly = true
+	apply(&state)
 	w := Writer{manager: m, tx: tx}
 	refused := w.write(actor, "", &donav1.SetFlagRequest{
 		Rule: state.Rule, Info: state.Info, DisabledByFile: state.DisabledByFile, Reason: rules.RestoreReason,

@@ -23,6 +23,8 @@ type Known struct {
 	ID         string `json:"id"`
 	Generation uint64 `json:"generation"`
 	Revision   uint64 `json:"revision"` // the store has reached at least this one
+
+	Outdated string `json:"outdated,omitempty"` // why the whole directory is known to be an older copy
 }
 
 // Recall reads what dir, which the caller has locked, knows about its store. A file that cannot

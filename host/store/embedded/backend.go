@@ -42,7 +42,7 @@ type backend struct {
 	every  time.Duration
 	probe  time.Duration
 
-	adopting sync.Mutex // held by Adopt, and by Close
+	adopting sync.Mutex // held by Adopt, Skip, Disown and Close
 
 	// Used only by remember.
 	remembered     datadir.Known
@@ -55,6 +55,7 @@ type backend struct {
 	cur      *state
 	issued   uint64 // highest revision ever given out; cur's may be lower only inside takeBack
 	reserved uint64 // revisions up to here are reserved on disk
+	skipTo   uint64 // Skip waits for the reservation of this revision
 	dirty    *dirty
 	next     *ticket   // of the flush to come
 	inflight *ticket   // of the flush under way
@@ -240,8 +241,8 @@ func (s snapshot) Settle(ctx context.Context) (bool, error) {
 func (b *backend) Commit(ctx context.Context, u *store.Union) (store.Outcome, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.closed != nil {
-		return store.Outcome{}, b.closed
+	if err := b.unusable(); err != nil {
+		return store.Outcome{}, err
 	}
 	if u.Base != b.cur.revision {
 		return store.Outcome{Conflict: &store.Answer{}}, nil

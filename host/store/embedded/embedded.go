@@ -99,6 +99,8 @@ type Store struct {
 	*store.Engine
 	backend *backend
 	file    *file // nil in memory
+
+	lastWritten time.Time
 }
 
 var _ store.Store = (*Store)(nil)
@@ -129,8 +131,9 @@ func Open(dir string, o Options) (*Store, error) {
 		b.log, b.known = o.Logger, f.identity()
 		b.remember()
 	}
+	lastWritten := time.Unix(0, f.head.clock)
 	s := run(b, o)
-	s.file = f
+	s.file, s.lastWritten = f, lastWritten
 	if check := f.logCheck; check != nil {
 		f.logCheck = nil
 		b.checking.Go(func() { b.verifyLogs(check, f.db.Path()) })

@@ -97,8 +97,10 @@ func (b *backend) Close() error {
 	}
 	writable := err == nil && b.foreign == ""
 	b.mu.Unlock()
-	if f, ok := b.disk.(*file); ok && writable {
+	if err == nil {
 		b.remember()
+	}
+	if f, ok := b.disk.(*file); ok && writable {
 		if err := f.saveCheckpoint(); err != nil {
 			b.log.Warn("store: cannot save a checkpoint; the next start verifies the whole file", "error", err)
 		}

@@ -150,16 +150,17 @@ func (b *backend) flush() bool {
 		return false
 	}
 	now := b.clock.now()
-	idle := b.dirty.len() == 0 && b.next.hard == 0 && b.reserved-b.issued >= revisionBlock/4
-	if idle || b.foreign != "" {
+	issued := max(b.issued, b.skipTo)
+	hasRevisions := b.reserved >= issued+revisionBlock/4 || b.foreign != ""
+	if b.dirty.len() == 0 && b.next.hard == 0 && hasRevisions {
 		b.cured()
 		b.mu.Unlock()
 		return true
 	}
 	t, changed, target := b.next, b.dirty, b.cur
 	b.next, b.dirty, b.inflight = newTicket(), newDirty(target.revision), t
-	reserved := b.reserved
-	for reserved-b.issued < revisionBlock/2 {
+	reserved := max(b.reserved, issued)
+	for reserved-issued < revisionBlock/2 {
 		reserved += revisionBlock
 	}
 	b.mu.Unlock()

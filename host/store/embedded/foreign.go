@@ -1,6 +1,7 @@
 package embedded
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 
 	"go.etcd.io/bbolt"
 
@@ -22,6 +24,8 @@ func (f *file) whyForeign() string {
 		return ""
 	case k.Store != datadir.Embedded:
 		return "this data directory was last used with " + k.Store
+	case k.Outdated != "":
+		return k.Outdated
 	case f.unplaced:
 		return dataName + " is missing from a data directory that was used before"
 	case k.ID != id(f.head.id).hex():
@@ -72,6 +76,24 @@ func (b *backend) remember() {
 	b.rememberFailed = err != nil
 }
 
+// LastWritten returns the store's time at the last write before it was opened.
+func (s *Store) LastWritten() time.Time { return s.lastWritten }
+
+// Disown makes an open store foreign, also after a restart, because its whole directory has turned out
+// to be an older copy.
+func (s *Store) Disown(why string) {
+	b := s.backend
+	b.adopting.Lock()
+	defer b.adopting.Unlock()
+	b.mu.Lock()
+	b.foreign = cmp.Or(b.foreign, why)
+	b.known.Outdated = b.foreign
+	b.mu.Unlock()
+	b.log.Error("store: rejecting reads and writes", "state", foreignState(why))
+	b.poke()
+	b.notify()
+}
+
 // Adopt accepts the contents of a foreign store, which is empty if its file was missing. It begins
 // a new generation, with revisions above all that the directory has seen. It returns
 // [store.ErrNotForeign] for any other store.
@@ -81,12 +103,16 @@ func (s *Store) Adopt(_ context.Context, actor, reason string) error {
 	defer b.adopting.Unlock()
 	b.mu.Lock()
 	why, st, closed := b.foreign, *b.cur, b.closed
+	unwritten := b.dirty.len() > 0 || b.next.hard > 0 || b.inflight != nil
 	b.mu.Unlock()
 	if closed != nil {
 		return closed
 	}
 	if why == "" {
 		return store.ErrNotForeign
+	}
+	if unwritten { // from before Disown
+		return fmt.Errorf("%w: earlier writes have not reached the disk yet", store.ErrUnavailable)
 	}
 	if err := f.checkUnchanged(); err != nil {
 		return err

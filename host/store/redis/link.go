@@ -108,6 +108,7 @@ type server struct {
 	replicas   int64 // connected, in step and heard
 	appendOnly string
 	fsync      string // always, everysec, no; "" = not told
+	skipsFsync bool   // no-appendfsync-on-rewrite is yes
 	eviction   string
 	attached   int  // replicas in any state
 	backlog    bool // a replica was attached within repl-backlog-ttl
@@ -126,7 +127,7 @@ func (b *backend) inspect(ctx context.Context, c redis.Cmdable) (s server, err e
 	pipe := c.Pipeline()
 	info := pipe.Info(ctx, "server")
 	replication := pipe.Info(ctx, "replication")
-	config := pipe.ConfigGet(ctx, "append*")
+	config := pipe.ConfigGet(ctx, "*append*")
 	memory := pipe.Info(ctx, "memory") // several sections at once are new in Redis 7
 	persistence := pipe.Info(ctx, "persistence")
 	if err := exec(ctx, pipe); err != nil {
@@ -216,6 +217,7 @@ func replicasOf(info string) (n int64) {
 func (s *server) settings(config *redis.MapStringStringCmd, memory, persistence *redis.StringCmd) error {
 	if err := config.Err(); err == nil {
 		s.appendOnly, s.fsync = config.Val()["appendonly"], config.Val()["appendfsync"]
+		s.skipsFsync = config.Val()["no-appendfsync-on-rewrite"] == "yes"
 	} else if !rejectedCommand(err) {
 		return err
 	}
@@ -338,7 +340,11 @@ func (o *Options) durability(p place, s *server) (words string, durable bool) {
 	if !alone {
 		also = " (on all replicas too, if it restarts before a failover)"
 	}
+	waitsForAll := p.replicas >= 0 && p.replicas <= o.Replicas
 	switch {
+	case o.ReplicationOnly && s.diskRisk() != "" && waitsForAll:
+		return not + fmt.Sprintf("only replication protects the data (store.redis.replication_only): writes wait for %d of %[1]d replicas, "+
+			"and can be lost if all servers fail, or the master restarts before a failover", o.Replicas), false
 	case s.appendOnly == "":
 		return not + "cannot be verified: the server does not report whether the append-only file is enabled", false
 	case s.appendOnly != "yes":
@@ -347,6 +353,8 @@ func (o *Options) durability(p place, s *server) (words string, durable bool) {
 		return not + "cannot be verified: CONFIG GET is disabled or denied, so appendfsync is unknown", false
 	case s.fsync != "always":
 		return not + fmt.Sprintf("appendfsync is %.16s, so a machine crash loses the latest writes%s; set it to always", s.fsync, also), false
+	case s.skipsFsync:
+		return not + "no-appendfsync-on-rewrite is yes, so a machine crash during a rewrite or a snapshot loses up to 30 s of writes" + also + "; set it to no", false
 	case alone:
 		return "durable", true
 	case o.Replicas == 0:

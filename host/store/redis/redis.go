@@ -59,6 +59,9 @@ type Options struct {
 	// lose acknowledged writes, and raises an alarm about an existing one.
 	RequireDurable bool
 
+	// ReplicationOnly accepts a server whose disk does not protect hard writes. It requires Replicas.
+	ReplicationOnly bool
+
 	// Logger gets what happens to the server. nil: nothing is logged.
 	Logger hclog.Logger
 

@@ -36,6 +36,8 @@ var (
 	restoreSource string
 	//go:embed raise.lua
 	raiseSource string
+	//go:embed skip.lua
+	skipSource string
 
 	commitScript  = redis.NewScript(headSource + forceSource + commitSource)
 	readScript    = redis.NewScript(headSource + clockSource + readSource)
@@ -45,6 +47,7 @@ var (
 	installScript = redis.NewScript(forceSource + installSource)
 	restoreScript = redis.NewScript(forceSource + restoreSource)
 	raiseScript   = redis.NewScript(forceSource + raiseSource)
+	skipScript    = redis.NewScript(headSource + forceSource + skipSource)
 )
 
 // keys names what is ours on the server. All keys carry the same tag, so that a

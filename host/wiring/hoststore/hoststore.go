@@ -49,7 +49,7 @@ func open(c *config.Config, log hclog.Logger, fatal func(error), serving bool) (
 		return s, nil
 	}
 	s, err := redis.Open(context.Background(), redis.Options{
-		Target: c.Redis, Replicas: c.RedisReplicas, Dir: c.DataDir, RequireDurable: !c.Dev, Logger: log,
+		Target: c.Redis, Replicas: c.RedisReplicas, Dir: c.DataDir, RequireDurable: !c.Dev, ReplicationOnly: c.ReplicationOnly, Logger: log,
 	})
 	if err != nil {
 		return nil, err
@@ -97,7 +97,7 @@ func New(o Options) (*Handle, error) {
 	h := &Handle{Store: o.Store, Shared: c.Store != "embedded", HostID: id, Audit: audit.New(c.TrustDomain), config: c}
 	h.Cluster = cluster.New(cluster.Options{
 		Store: h.Store, Shared: h.Shared, Audit: h.Audit, HostID: id, Version: o.Version, Plugins: o.Plugins,
-		TrustDomain: c.TrustDomain, Replicas: c.RedisReplicas, Alarms: o.Alarms, Logger: o.Logger,
+		TrustDomain: c.TrustDomain, Replicas: c.RedisReplicas, ReplicationOnly: c.ReplicationOnly, Alarms: o.Alarms, Logger: o.Logger,
 	})
 	if s, ok := h.Store.(*redis.Store); ok {
 		h.format = cluster.NewFormatUpgrade(h.Cluster, s.RaiseFormat)
@@ -115,9 +115,7 @@ func (h *Handle) Loops(address string, caKeys func() []string) []loop.Loop {
 		loop.New("alive", h.Cluster.RunAlive),
 		loop.New("replicas", h.Cluster.RecordReplicas),
 		loop.New("clock", h.Cluster.WatchClock),
-	}
-	if h.Cluster.Monitor != nil {
-		loops = append(loops, loop.New("store monitor", h.Cluster.Monitor.Run))
+		loop.New("store monitor", h.Cluster.Monitor.Run),
 	}
 	if h.Shared {
 		loops = append(loops, loop.New("versions", h.Cluster.WatchVersions))

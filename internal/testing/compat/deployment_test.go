@@ -29,7 +29,8 @@ const allowLoopbackProbes = "plugins: {probe: {proxy: {env: {PROBE_ALLOW: loopba
 
 // deployment is a host and its clients in a temporary directory.
 type deployment struct {
-	restored bool // the store is from a backup
+	restored bool     // the store is from a backup
+	paused   []string // the services whose rollouts the restore has paused
 
 	*systest.System
 	t           *testing.T

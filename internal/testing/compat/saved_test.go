@@ -147,7 +147,10 @@ func testSavedStore(t *testing.T, r release, store, archive string) {
 func (d *deployment) restoreBackup(r release) {
 	must(d.t, os.Rename(d.Path("host/data"), d.Path("lost")))
 	d.dona("store check --file backup.db")
-	d.dona("store restore backup.db --config host/dona.yaml")
+	warnings := d.dona("store restore backup.db --config host/dona.yaml")
+	for _, match := range regexp.MustCompile(`dona rollout resume (\S+)`).FindAllSubmatch(warnings, -1) {
+		d.paused = append(d.paused, string(match[1]))
+	}
 	d.restored = true
 	omitted := []string{"ca", "attestation.key", "attestation.pem"} // not part of a backup
 	if r == "0.3.0" {
@@ -269,6 +272,9 @@ func (d *deployment) checkSavedData(r release, state savedState) {
 	}
 	d.enroll("--service checkout", "checkout")
 	a := d.startApp(current, "cache", stable, canary, excluded)
+	for _, service := range d.paused {
+		d.dona("rollout resume " + service)
+	}
 	d.dona("store check")
 	d.awaitUnredactedPolicy()
 
