@@ -24,6 +24,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/summary"
 	"github.com/dodona-project/dodona/host/residency/callerledger"
 	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/service/denials"
 	"github.com/dodona-project/dodona/host/service/failover"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/snapshot"
@@ -156,6 +157,7 @@ func (h *Host) wire() error {
 			return callerhealth.ServingEndpoints(tx, plane, built.Config)
 		},
 	})
+	control.Denials = denials.New(st.Store, plane, control.Presence)
 	control.Reports.Observe = tracker.Observe
 	control.Reports.SetSummaryInterval(c.AuditSummaryInterval)
 	control.RecordLosses = st.Cluster.RecordLosses
@@ -163,7 +165,8 @@ func (h *Host) wire() error {
 	h.metrics.MustRegister(tracker, fleet)
 
 	h.alarms.Poll("certificate", tracker.CertificateAlarms)
-	h.alarms.PollTexts("residency", control.Presence.Alarms)
+	h.alarms.PollTexts("residency", control.Denials.RegionAlarms)
+	h.alarms.Poll("denied_caller", control.Denials.SharingAlarms)
 	h.alarms.Poll("missing_caller", control.Presence.MissingAlarms)
 	h.alarms.Poll("plugins", h.plugins.TypedAlarms)
 	h.alarms.PollTexts("audit", st.Audit.Damaged)
@@ -200,6 +203,7 @@ func (h *Host) wire() error {
 		loop.New("callers", tracker.Run),
 		loop.New("watchers", roster.Run),
 		loop.New("presence", control.Presence.Run),
+		loop.New("denials", control.Denials.Run),
 		loop.New("xds audit", func(ctx context.Context) error { return control.AuditXDSCallers(ctx, h.log.Named("xds")) }),
 	}, auditJobs.Loops(), servicejobs.Loops(servicejobs.Options{
 		Store: st.Store, Plane: plane, Sessions: p.sessions, Revocations: h.identity.Revocations(), TrustDomain: c.TrustDomain, Alarms: &h.alarms, Logger: h.log,

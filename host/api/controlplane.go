@@ -24,6 +24,7 @@ import (
 	"github.com/dodona-project/dodona/host/residency/callerledger"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/service/connections"
+	"github.com/dodona-project/dodona/host/service/denials"
 	"github.com/dodona-project/dodona/host/service/reports"
 	"github.com/dodona-project/dodona/host/service/sharing"
 	"github.com/dodona-project/dodona/host/session"
@@ -52,6 +53,8 @@ type ControlPlane struct {
 	Watchers *watchers.Roster
 	// Presence records where the callers are. Optional.
 	Presence *callerledger.Tracker
+	// Denials finds the callers that get no endpoint. Optional.
+	Denials *denials.Monitor
 	// KeptRules returns this host's copy of a record with rules. Optional.
 	KeptRules func(key string) []*rules.Rule
 	// TempDir has the files of reports while they are downloaded. Empty = the system's directory.

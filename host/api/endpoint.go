@@ -94,7 +94,7 @@ func (s *ControlPlane) serveEndpoint(stream donav1.ControlPlane_RegisterEndpoint
 			end.panicked = recover()
 			ended <- end
 		}()
-		end.reason, end.err = readHeartbeats(stream, first, lease)
+		end.reason, end.err = s.readHeartbeats(stream, first, lease)
 	}()
 	var end streamEnd
 	select {
@@ -127,7 +127,7 @@ type streamEnd struct {
 	panicked any
 }
 
-func readHeartbeats(stream donav1.ControlPlane_RegisterEndpointServer, first *donav1.EndpointHeartbeat, lease *session.Stream) (session.Reason, error) {
+func (s *ControlPlane) readHeartbeats(stream donav1.ControlPlane_RegisterEndpointServer, first *donav1.EndpointHeartbeat, lease *session.Stream) (session.Reason, error) {
 	for {
 		beat, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
@@ -139,6 +139,7 @@ func readHeartbeats(stream donav1.ControlPlane_RegisterEndpointServer, first *do
 		if err := checkBeat(first, beat); err != nil {
 			return session.Refused, err
 		}
+		s.Denials.NoteCalls(first.Service, beat.DeniedCallers)
 		// After an error of the store the lease remains, and the next heartbeat may work.
 		if rejected, ok := errors.AsType[*refusal.Error](lease.Submit(stream.Context(), load(beat), beat)); ok {
 			return session.Refused, rejected

@@ -119,6 +119,9 @@ func (s *ControlPlane) admitWatch(ctx context.Context, req *donav1.WatchConfigRe
 	if err == nil {
 		err = a.check(access)
 	}
+	if refusal.Is(err, refusal.Denied) {
+		s.Denials.NoteWatch(access, a.caller, a.region)
+	}
 	if err != nil {
 		leave()
 		return nil, nil, err

@@ -125,13 +125,14 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 		reply.Policy = s.Redact(reply.Policy)
 	}
 	reply.Watchers, reply.Health.Alarms = s.watchers(name), s.serviceAlarms(name, crossing)
+	reply.Warnings = s.Denials.AddWarnings(name, reply.Warnings)
 	s.addXDSStatus(reply, built)
 	return reply, built, nil
 }
 
 // serviceAlarms returns the alarms of a service's status. crossing may be empty.
 func (s *ControlPlane) serviceAlarms(service, crossing string) []string {
-	alarms := append(s.alarmsFor(service), s.Presence.MissingAlarmsOf(service)...)
+	alarms := slices.Concat(s.alarmsFor(service), s.Presence.MissingAlarmsOf(service), s.Denials.AlarmsOf(service))
 	if crossing != "" {
 		alarms = append(alarms, crossing)
 	}

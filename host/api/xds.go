@@ -26,6 +26,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/residency/callerledger"
 	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/service/denials"
 	"github.com/dodona-project/dodona/host/service/reports"
 	"github.com/dodona-project/dodona/host/service/sharing"
 	"github.com/dodona-project/dodona/internal/spec/limits"
@@ -139,12 +140,14 @@ func xdsService(ctx context.Context, node *corev3.Node) string {
 // whileShared runs watch whenever the service is shared with the caller, and deny whenever
 // it is not. Closing the stream instead would leave the client with its last endpoints.
 func (s *ControlPlane) whileShared(ctx context.Context, req *donav1.WatchConfigRequest, watch func(context.Context) error, deny func()) error {
+	var denied bool
 	attempt := func() error {
 		ctx, leave, err := s.admitWatch(ctx, req)
 		if err != nil {
 			return err
 		}
 		defer leave()
+		denied = false
 		return shutOut(ctx, watch(ctx))
 	}
 	var changed <-chan struct{}
@@ -152,7 +155,10 @@ func (s *ControlPlane) whileShared(ctx context.Context, req *donav1.WatchConfigR
 		if err := attempt(); !refusal.Is(err, refusal.Denied) {
 			return err
 		}
-		deny()
+		if !denied {
+			denied = true
+			deny()
+		}
 		if changed == nil { // check again, in case the rule changed before this subscription
 			changed = s.Store.Watch(ctx, sharing.Key(req.Service))
 			continue
@@ -160,6 +166,7 @@ func (s *ControlPlane) whileShared(ctx context.Context, req *donav1.WatchConfigR
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
+		case <-time.After(denials.RepeatInterval):
 		case _, open := <-changed:
 			if !open {
 				return errStopping
