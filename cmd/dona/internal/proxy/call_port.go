@@ -2,10 +2,14 @@ package proxy
 
 import (
 	"log/slog"
+	"net"
+	"net/http"
+	"strconv"
 	"time"
 
 	"golang.org/x/time/rate"
 
+	"github.com/dodona-project/dodona/cmd/dona/internal/localport"
 	"github.com/dodona-project/dodona/cmd/dona/internal/proxy/endpoint"
 	"github.com/dodona-project/dodona/internal/ingress"
 	"github.com/dodona-project/dodona/sdk/dona"
@@ -34,8 +38,8 @@ func (c PortConfig) newServer() *Server {
 	return &Server{client: c.Client, config: config, warnings: rate.NewLimiter(1, 10), besideApplication: true}
 }
 
-// NewCallPort returns the server through which an application calls one service.
-func NewCallPort(c PortConfig, service string) (s *Server, err error) {
+// NewCallPort returns the server through which an application calls one service, at a local address.
+func NewCallPort(c PortConfig, service string, address net.Addr) (s *Server, err error) {
 	s = c.newServer()
 	s.ingress, err = s.newIngress(ingress.Config{
 		Service: service, Request: c.Units.request, Rewrite: addRequestID, Plaintext: endpoint.Transports,
@@ -45,5 +49,24 @@ func NewCallPort(c PortConfig, service string) (s *Server, err error) {
 		return nil, err
 	}
 	s.ingress.BeTransparent()
+	if tcp, isTCP := address.(*net.TCPAddr); isTCP { // no browser can reach a Unix socket
+		s.call = &callPort{server: s, port: strconv.Itoa(tcp.Port)}
+	}
 	return s, nil
+}
+
+// callPort keeps web pages from calling with the application's identity.
+type callPort struct {
+	server *Server
+	port   string
+}
+
+// Forward implements router.
+func (p *callPort) Forward(w http.ResponseWriter, r *http.Request, result *ingress.Result) {
+	if err := localport.CheckBrowser(r, p.port); err != nil {
+		p.server.warn("rejected a request to a local port", "port", p.port, "reason", err.Error())
+		ingress.Reject(w, r, false, err.Error(), result)
+		return
+	}
+	p.server.ingress.Forward(w, r, result)
 }

@@ -104,6 +104,9 @@ func (s *Server) routerFor(host string) router {
 	if s.inbound != nil {
 		return s.inbound
 	}
+	if s.call != nil {
+		return s.call
+	}
 	if site := s.ingressFor(host); site != nil {
 		return site
 	}

@@ -79,6 +79,7 @@ type Server struct {
 	members    map[string]*Server // the servers of Join, by service
 	membership *membership        // nil unless this is one of them
 	inbound    *inbound           // nil unless this is the mTLS port of an application
+	call       *callPort          // nil unless this is a local port on loopback
 
 	besideApplication bool // it is one of the ports of dona run
 

@@ -96,7 +96,7 @@ func (s *Sidecar) callServer(call Call, address net.Addr) (serveFunc, error) {
 	if call.TCP {
 		return tunnel.NewCaller(s.tcp, s.client().Service(call.Service)).Serve, nil
 	}
-	server, err := proxy.NewCallPort(s.http, call.Service)
+	server, err := proxy.NewCallPort(s.http, call.Service, address)
 	if err != nil {
 		return nil, err
 	}
