@@ -107,9 +107,13 @@ func (s *ControlPlane) WatchConfig(req *donav1.WatchConfigRequest, stream donav1
 	s.noteEpoch(ctx, req.Service)
 	client := reporter(ctx).Name(req.ClientId)
 	origin := originOf(ctx, req.CallerRegion)
+	view, withoutMTLS := service.CallerView(origin.Region, origin.IP), !supportsMTLS(ctx, req)
+	if withoutMTLS {
+		view = service.PlaintextView(view)
+	}
 	sub, err := s.Feeds.Subscribe(req.Service, snapshot.Watcher{
 		Client: client, LastVersion: req.LastVersion, LastChecksum: req.LastChecksum, AcceptDelta: req.AcceptDelta,
-		View: flagView(ctx, req, service.CallerView(origin.Region, origin.IP)), Suffix: service.CallerSuffix(origin.Region, origin.IP),
+		View: flagView(ctx, req, view), Suffix: service.CallerSuffix(origin.Region, origin.IP),
 	})
 	if err != nil {
 		return err
@@ -117,6 +121,7 @@ func (s *ControlPlane) WatchConfig(req *donav1.WatchConfigRequest, stream donav1
 	caller := callerledger.Client{Origin: origin, Name: client, Service: cmp.Or(reporter(ctx).Service, req.CallerService)}
 	caller.Listener, caller.SendsAccount = reporter(ctx).Name(req.ListenerId), req.SendsAccount
 	caller.SilentSince = func() time.Time { return admission.SilentSince(stream.Context()) }
+	caller.WithoutMTLS = withoutMTLS
 	depart := s.Presence.Join(caller, req.Service, req.LastVersion)
 	listener := listenerOf(ctx, req)
 	listed := &listedWatch{Sender: stream, join: func() func(bool) {

@@ -151,7 +151,7 @@ func (s *ControlPlane) alarmsFor(service string) (lines []string) {
 		}
 	}
 	active := s.Alarms()
-	for _, text := range slices.Concat(active["controller"], active["certificate"], active["sharing"]) {
+	for _, text := range slices.Concat(active["controller"], active["certificate"], active["sharing"], active["plaintext"]) {
 		if text, ok := strings.CutPrefix(text, "service "+service+": "); ok {
 			lines = append(lines, text)
 		}

@@ -111,10 +111,11 @@ func (s *ControlPlane) serveADS(ctx context.Context, stream grpc.ServerStream) e
 	caller, region := first.Node.Cluster, first.Node.Locality.GetRegion()
 	origin := originOf(ctx, region)
 	client := callerledger.Client{Origin: origin, Kind: callerledger.XDS, Name: first.Node.Id, Service: xdsService(ctx, first.Node)}
+	client.WithoutMTLS = true
 	client.SilentSince = func() time.Time { return admission.SilentSince(ctx) }
 	return s.xds.Serve(ctx, xds.Client{
 		Presence: s.Presence, Caller: client,
-		Stream: stream, Feeds: s.Feeds, Watchers: s.Watchers, Actor: actor(ctx), View: service.CallerView(origin.Region, origin.IP),
+		Stream: stream, Feeds: s.Feeds, Watchers: s.Watchers, Actor: actor(ctx), View: service.PlaintextView(service.CallerView(origin.Region, origin.IP)),
 		Region: service.CallerRegion(origin.Region, origin.IP),
 		Authorize: func(ctx context.Context, name string, watch func(context.Context) error, deny func()) error {
 			return s.whileShared(ctx, &donav1.WatchConfigRequest{Service: name, CallerService: caller, CallerRegion: region}, watch, deny)

@@ -50,7 +50,7 @@ var kinds = func() map[string][]string {
 		"quarantine.lift":       "variant reason",
 		"quarantine.restore":    "variant reason",
 		"policy.set":            "changed allowed_regions rule_id strategy probe hold_new_variants audit_per_batch last_resort reporters upstream_timeout_ms cross_boundary primary_by_probe",
-		"plaintext.set":         "allowed reason",
+		"plaintext.set":         "allowed ports reason",
 		"primary.set":           "endpoint_id previous callers reason",
 		"region.set":            regionKeys,
 		"region.delete":         regionKeys,

@@ -57,8 +57,9 @@ var (
 	// errBehind says that a host has an older snapshot than is held.
 	errBehind = errors.New("this host is behind, or its data was lost or restored from a backup")
 	// errRenamed ends a stream under a name that reports no longer carry: a host
-	// counts what is reported of a version for the watch of the same name.
-	errRenamed = errors.New("the client's reporter ID changed")
+	// counts what is reported of a version for the watch of the same name. It also ends one
+	// that has claimed to support mTLS, after [Service.ForgoMTLS].
+	errRenamed = errors.New("the client's description changed")
 )
 
 // watch keeps the snapshot up to date until ctx ends.
@@ -98,6 +99,7 @@ func (s *Service) watchRequest(clientID string) *donav1.WatchConfigRequest {
 
 		SupportsPreviews: true,
 		SendsAccount:     true,
+		SupportsMtls:     new(s.supportsMTLS()),
 	}
 }
 
@@ -133,6 +135,9 @@ func (s *Service) stream(ctx context.Context, a *attempt) error {
 	stay := context.AfterFunc(named, func() { a.cancel(errRenamed) })
 	defer stay()
 	req := s.watchRequest(id)
+	if req.GetSupportsMtls() {
+		defer context.AfterFunc(s.withoutMTLS, func() { a.cancel(errRenamed) })()
+	}
 	if !a.isProbe() {
 		s.resume(req, a.start)
 		ctx = s.withPrimaryEpoch(ctx, a.start)

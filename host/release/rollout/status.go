@@ -98,7 +98,7 @@ func (c *Controller) statusWithoutSummary(tx store.ReadTx, service string, r *st
 	} else {
 		st.EndedUnix = r.GetEndedMs() / 1000
 	}
-	if s.Phase == Progressing && len(e.fleet.WithoutCanary) == 0 {
+	if s.Phase == Progressing && len(e.fleet.WithoutCanary)+len(e.fleet.WithoutMTLS) == 0 {
 		st.SecondsLeft = uint32(in.TimeToPromotion().Seconds())
 	}
 	st.Difference = cmp.Or(differencesOf(r)...)
@@ -141,6 +141,8 @@ func (c *Controller) statusWithoutSummary(tx store.ReadTx, service string, r *st
 		st.Analysis = append(st.Analysis, boundaries.proto())
 	case short && s.deferred == 0 && showsCapacity:
 		st.Analysis = append(st.Analysis, capacity.proto())
+	case len(e.fleet.WithoutMTLS) > 0 && s.deferred == 0: // it also explains a canary without requests
+		st.Analysis = append(st.Analysis, s.mtlsCheck(e).proto())
 	}
 	switch {
 	case evaluating:

@@ -79,6 +79,9 @@ func (c Editor) putPlaintext(record *statev1.Connections, rule *statev1.Plaintex
 		return err
 	}
 	detail := map[string]string{"allowed": strconv.FormatBool(!forbidden), "reason": reason}
+	if ClosesPorts(record) {
+		detail["ports"] = "closed"
+	}
 	return c.manager.audit.Append(c.tx, c.service, audit.Entry{Kind: "plaintext.set", Actor: actor, Detail: detail})
 }
 

@@ -71,6 +71,7 @@ func NewProxyTransport(s *client.Service, c ProxyConfig) ProxyTransport {
 		http1.choice.Always = false
 		if config == nil {
 			http1.choice.Obstacle = plaintextOnly
+			s.ForgoMTLS()
 		}
 		http2.choice = http1.choice
 	}
