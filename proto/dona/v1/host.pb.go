@@ -616,7 +616,7 @@ type HostStatus struct {
 	Ca                 *CAStatus              `protobuf:"bytes,8,opt,name=ca,proto3" json:"ca,omitempty"` // absent: this host issues no identities
 	StoreUsedBytes     uint64                 `protobuf:"varint,9,opt,name=store_used_bytes,json=storeUsedBytes,proto3" json:"store_used_bytes,omitempty"`
 	StoreCapacityBytes uint64                 `protobuf:"varint,10,opt,name=store_capacity_bytes,json=storeCapacityBytes,proto3" json:"store_capacity_bytes,omitempty"` // 0 = unlimited or unknown
-	Warnings           []string               `protobuf:"bytes,11,rep,name=warnings,proto3" json:"warnings,omitempty"`                                                  // only from AdoptStore: the rollouts that resume
+	Warnings           []string               `protobuf:"bytes,11,rep,name=warnings,proto3" json:"warnings,omitempty"`                                                  // only from AdoptStore: the rollouts that are paused
 	TypedAlarms        []*Alert               `protobuf:"bytes,12,rep,name=typed_alarms,json=typedAlarms,proto3" json:"typed_alarms,omitempty"`                         // one for each of alarms, in the same order
 	StoreFormat        uint32                 `protobuf:"varint,13,opt,name=store_format,json=storeFormat,proto3" json:"store_format,omitempty"`                        // 0 = unknown, because the host has not reached its store
 	FormatUpgradeUnix  int64                  `protobuf:"varint,14,opt,name=format_upgrade_unix,json=formatUpgradeUnix,proto3" json:"format_upgrade_unix,omitempty"`    // Redis: the earliest time at which the hosts raise store_format; 0 = none is pending
