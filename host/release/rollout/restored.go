@@ -108,13 +108,15 @@ func (r Recovery) decide(tx store.ReadTx, service string) (s *scene, d Decision,
 	weights, _, weightsErr := c.o.Service.Weights(tx, service)
 	lossMS, err := r.pendingLoss(tx)
 	predates := s.record.CreatedMs <= lossMS && s.record.RestoredMs != lossMS
-	switch err := cmp.Or(quarantineErr, weightsErr, err); {
-	case err != nil:
+	if err := cmp.Or(quarantineErr, weightsErr, err); err != nil {
 		return s, d, err
+	}
+	lostRollback := rolledBack && !s.state.pausedAtZero()
+	switch {
 	case s.state.Phase == Promoted && rolledBack && weights.GetRolloutId() == s.state.ID:
 		s.evidence.Op, s.evidence.OpReason = RollBack, "the store had lost this rollback"
 		d = Step(s.state, s.evidence, s.now)
-	case s.state.Phase.Live() && (predates || rolledBack && !s.state.pausedAtZero()):
+	case s.state.Phase.Live() && (predates || lostRollback):
 		s.record.RestoredMs = lossMS
 		d = s.state.pauseAtZero(c.o.WallClock().Unix())
 	}
