@@ -136,9 +136,16 @@ func TestLocalPortsAdmitOnlyTheApplicationsUsers(t *testing.T) {
 	l.callAs(0, "root")
 	l.expectReceived("root", 10)
 
-	// These close their sockets before dona can look at them, and then seem to be root's.
-	host, port, _ := strings.Cut(l.db, ":")
-	l.Sh("%s bash -c 'for i in $(seq 200); do echo hasty >/dev/tcp/%s/%s; done 2>/dev/null; true'", as(nobody), host, port)
+	// Java connects to an IPv4 address from an IPv6 socket.
+	const dualStack = `import socket, sys; s = socket.socket(socket.AF_INET6); s.connect(("::ffff:127.0.0.1", int(sys.argv[1]))); s.send(b"java\n"); s.recv(1)`
+	_, dbPort, _ := strings.Cut(l.db, ":")
+	l.Sh("%s /usr/bin/python3 -c '%s' %s", as(workerUser), dualStack, dbPort)
+	if n := l.received.of("java"); n != 1 {
+		t.Errorf("the server got %d sessions from an IPv6 socket", n)
+	}
+
+	// These close their sockets before dona can look at them, and may then seem to be root's.
+	l.Sh("%s bash -c 'for i in $(seq 100); do echo hasty >/dev/tcp/127.0.0.1/%s; done 2>/dev/null; true'", as(nobody), dbPort)
 	l.callAs(workerUser, "later")
 	l.expectReceived("later", 10)
 	l.expectReceived("hasty", 0)

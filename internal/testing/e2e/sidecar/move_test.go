@@ -125,3 +125,44 @@ func TestOnlyACallerWithAnIdentityNamesItsClient(t *testing.T) {
 	s.awaitResponse("http://"+web, "200 [10.0.0.1][10.0.0.2][for=10.0.0.3][10.0.0.4][https][admin.test]", claims...)
 	s.expect(get("http://"+port+"/healthz", claims...), "200 [127.0.0.1][][][][https][]")
 }
+
+// wrappedTransport hides the type of a transport, so that the SDK cannot add mTLS to it.
+type wrappedTransport struct{ http.RoundTripper }
+
+func TestMoveOfAGoServerFollowsTheService(t *testing.T) {
+	s := newSystem(t)
+	dial := func(service string) *dona.Client {
+		id := s.OpenIdentity(filepath.Base(s.identity(service)))
+		client, err := dona.Dial(s.Context(), s.cluster.Hosts[0].GRPC, dona.WithIdentity(id), dona.WithoutCache())
+		s.Must(err)
+		s.Cleanup(func() { _ = client.Close() })
+		return client
+	}
+	var received counter
+	s.start("register", "stock", "--variant v1 --address %s", s.serveVersion("v1", &received))
+	stock, listener := dial("stock"), s.listen()
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = fmt.Fprint(w, "v2") })}
+	s.Cleanup(func() { _ = server.Close() })
+	go func() { _ = stock.Serve(server, listener, dona.ServerConfig{AllowPlaintext: true}) }()
+	address := listener.Addr().String()
+	_, err := stock.Register(s.Context(), dona.OwnEndpoint{Service: "stock", ID: "go", Address: address, Variant: "v2", MTLS: true})
+	s.Must(err)
+	s.UntilPrinted("refused on mTLS ports", "dona status stock")
+	s.dona("rollout weights stock v1=50 v2=50")
+	s.expectRefusedPlaintext(address)
+
+	// The watch begins before the transport exists.
+	web := dial("web")
+	s.Must(web.Service("stock").Ready(s.Context()))
+	wrapped := web.Transport(dona.TransportConfig{Base: wrappedTransport{direct}})
+	systest.Eventually(t, func() error {
+		for range 40 {
+			if got := send(wrapped, http.MethodGet, "http://stock", ""); got != "200 v1" {
+				return fmt.Errorf("a transport without mTLS got %q", got)
+			}
+		}
+		return nil
+	})
+	s.dona("policy set stock --plaintext=true")
+	s.awaitResponse("http://"+address, "200 v2")
+}
