@@ -26,7 +26,7 @@ func TestStatusNamesPlaintextCallers(t *testing.T) {
 			PlaintextAccepted: true, ExposedAddresses: map[string]string{"new": "0.0.0.0:80"},
 			PlaintextCallers: []*donav1.PlaintextCaller{{Address: "10.0.0.7", Services: []string{"shop"}, LastSeenUnixMs: 1_800_000_000_000}},
 		},
-	}, `old .* no`, `new .* yes, but exposed`, `10.0.0.7 +shop +2027-01-15 08:00 UTC`, `plaintext +accepted; .* dona policy set pay --plaintext=false`)
+	}, `old .* no`, `new .* yes, but exposed`, `10.0.0.7 +shop +2027-01-15 08:00 UTC`, `plaintext +accepted from anyone, .* dona policy set pay --plaintext=false`)
 }
 
 func TestStatusNamesThePrimaries(t *testing.T) {
