@@ -119,7 +119,7 @@ func (d *deployment) operatorRecords() map[string]proto.Message {
 		if summary := r.Status.Summary; summary != nil && summary.Variant != r.Status.CanaryVariant {
 			d.t.Errorf("the summary of a rollout of %s is %v", r.Status.CanaryVariant, summary)
 		}
-		r.Status.Summary = nil
+		r.Status.Summary, r.Status.Outcome = nil, ""
 	}
 	return map[string]proto.Message{
 		"service file":             &donav1.ExportReply{Content: flagsSection.ReplaceAllString(d.exportShop(), "")},

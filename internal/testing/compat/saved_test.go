@@ -55,9 +55,19 @@ func (d *deployment) expectSavedRecords(r release, records map[string]proto.Mess
 			if !r.since("0.10.0") {
 				clearDefaults(m)
 			}
+			if d.restored && name == "weights" && !r.since("0.10.0") {
+				keepShares(m.(*donav1.ConfigSnapshot))
+			}
 		}
 	}
 	d.expectRecords(records, saved)
+}
+
+// keepShares removes the fields that the weights gain when a restored rollout is resumed.
+func keepShares(config *donav1.ConfigSnapshot) {
+	for i, w := range config.Weights {
+		config.Weights[i] = &donav1.VariantWeight{Variant: w.Variant, Weight: w.Weight, BasisPoints: w.BasisPoints, Standby: w.Standby}
+	}
 }
 
 // clearEnrollments removes what a host forgets about an identity once its SVID has expired.
