@@ -4,6 +4,7 @@
 package localport
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -44,11 +45,22 @@ type accepted struct {
 	err  error
 }
 
+// Listen opens a TCP port for Guard. It does not use Multipath TCP, which accepts no socket filter.
+func Listen(address string) (net.Listener, error) {
+	var config net.ListenConfig
+	config.SetMultipathTCP(false)
+	return config.Listen(context.Background(), "tcp", address)
+}
+
 // Guard returns a listener that accepts only the connections of these users. It returns a Unix
 // socket unchanged, because its file's permissions decide.
 func (u *Users) Guard(l net.Listener, port Port) net.Listener {
-	if _, isTCP := l.(*net.TCPListener); !isTCP || u.everyone {
+	tcp, isTCP := l.(*net.TCPListener)
+	if !isTCP || u.everyone {
 		return l
+	}
+	if err := holdFINs(tcp); err != nil {
+		port.Log.Warn("a client that closes without waiting for a response may be rejected", "address", l.Addr().String(), "error", err)
 	}
 	guarded := &listener{
 		Listener: l, Port: port, users: u, warnings: rate.NewLimiter(1, 10),
@@ -58,8 +70,7 @@ func (u *Users) Guard(l net.Listener, port Port) net.Listener {
 	return guarded
 }
 
-// run looks up the owner immediately, because the kernel forgets it soon after the client closes
-// its socket. Any search happens in the background, so that a stranger cannot delay the application.
+// run leaves any search to the background, so that a stranger cannot delay the application.
 func (l *listener) run() {
 	for {
 		conn, err := l.Listener.Accept()
@@ -71,6 +82,7 @@ func (l *listener) run() {
 			continue
 		}
 		owner, err := socket.PeerOwner(conn)
+		_ = admitFIN(conn.(*net.TCPConn))
 		go l.decide(conn, owner, err)
 	}
 }

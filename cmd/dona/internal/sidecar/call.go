@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/dodona-project/dodona/cmd/dona/internal/localport"
 	"github.com/dodona-project/dodona/internal/client/inflight"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 )
@@ -58,12 +59,12 @@ func (c Call) isUnix() bool { return strings.Contains(c.Address, "/") }
 func (c Call) listen() (l net.Listener, err error) {
 	switch {
 	case c.Address == "":
-		return net.Listen("tcp", loopback+":0")
+		return localport.Listen(loopback + ":0")
 	case c.isUnix():
 		removeStaleSocket(c.Address)
 		return net.Listen("unix", c.Address)
 	}
-	if l, err = net.Listen("tcp", c.Address); err != nil {
+	if l, err = localport.Listen(c.Address); err != nil {
 		return nil, fmt.Errorf("%w; another instance may have this address, or a server may listen on its port on all addresses", err)
 	}
 	return l, nil

@@ -62,7 +62,7 @@ func (r *Runner) guard(target Target) func(net.Listener) net.Listener {
 
 // startProxy serves until ctx ends or the proxy is closed. guard is optional.
 func startProxy(ctx context.Context, target, other Target, s *secrets, guard func(net.Listener) net.Listener) (*proxy, error) {
-	listener, err := net.Listen("tcp", loopbackHost+":0")
+	listener, err := localport.Listen(loopbackHost + ":0")
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen for {url}: %w", err)
 	}
