@@ -120,7 +120,7 @@ func (c *Controller) statusWithoutSummary(tx store.ReadTx, service string, r *st
 	}
 	addWarnings(st, suspicions...)
 	unreported := st.RequestsNeeded > 0 && counts.Requests == 0 && e.Traffic.Step.Stable.GetRequests() == 0
-	evaluating := s.inStep() && s.deferred == 0
+	evaluating := s.inStep() && s.deferred == 0 && !s.pausedAtZero()
 	if alarm := s.alarm(); alarm != nil {
 		if evaluating && unreported {
 			alarm.Text += "; no caller reports requests: send them through dona proxy or the SDK, or set no_traffic"
@@ -145,6 +145,7 @@ func (c *Controller) statusWithoutSummary(tx store.ReadTx, service string, r *st
 		st.Analysis = append(st.Analysis, s.mtlsCheck(e).proto())
 	}
 	switch {
+	case s.pausedAtZero(): // its canary gets no requests, which says nothing about the callers
 	case evaluating:
 		for _, check := range trafficChecks(in) {
 			st.Analysis = append(st.Analysis, check.proto())
