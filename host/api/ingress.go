@@ -19,6 +19,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/residency/callerledger"
 	"github.com/dodona-project/dodona/host/service"
+	"github.com/dodona-project/dodona/host/service/denials"
 	"github.com/dodona-project/dodona/host/service/sharing"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/routing/ingressrule"
@@ -74,12 +75,32 @@ func (s *ControlPlane) WatchIngress(req *donav1.WatchIngressRequest, stream dona
 			}
 			sent = visible
 		}
+		if err := s.awaitIngressChange(ctx, state, caller, req.CallerRegion); err != nil {
+			return err
+		}
+	}
+}
+
+// awaitIngressChange meanwhile keeps the proxy in the status of the services whose routes are hidden
+// within its own. It never watches those services, so nothing else would show it there.
+func (s *ControlPlane) awaitIngressChange(ctx context.Context, state *ingressState, caller, region string) error {
+	denied := service.HiddenWithinUsable(state.groups, caller, region)
+	var repeat <-chan time.Time
+	if len(denied) > 0 {
+		repeat = time.Tick(denials.RepeatInterval)
+	}
+	for {
+		for _, access := range denied {
+			s.Denials.NoteHiddenRoute(access, caller, region)
+		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-s.Stopping:
 			return errStopping
 		case <-state.replaced:
+			return nil
+		case <-repeat:
 		}
 	}
 }

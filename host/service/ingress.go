@@ -298,3 +298,30 @@ func checkNoBroaderRule(groups []IngressGroup, service string) error {
 	}
 	return nil
 }
+
+// HiddenWithinUsable returns the sharing rules that hide an ingress rule from a proxy, although the
+// proxy may use a broader one.
+func HiddenWithinUsable(groups []IngressGroup, caller, region string) (denied []sharing.Access) {
+	var usable []ingressrule.Rule
+	var hidden []IngressGroup
+	for _, group := range groups {
+		if !group.Access.MayWatch(caller, region) {
+			hidden = append(hidden, group)
+			continue
+		}
+		for _, rule := range group.Rules {
+			usable = append(usable, ingressrule.Rule{Service: rule.Service, Host: rule.Host, PathPrefix: rule.PathPrefix})
+		}
+	}
+	table, _ := ingressrule.New(usable) // proxies ignore an invalid rule too
+	isWithin := func(rule *donav1.Ingress) bool {
+		_, found := table.Resolve(rule.Host, rule.PathPrefix)
+		return found
+	}
+	for _, group := range hidden {
+		if slices.ContainsFunc(group.Rules, isWithin) {
+			denied = append(denied, group.Access)
+		}
+	}
+	return denied
+}

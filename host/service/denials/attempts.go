@@ -26,9 +26,12 @@ type group struct {
 	service, caller string
 	cause           statev1.DeniedCaller_Cause
 	region          string
+	isRoute         bool // they are proxies with a hidden route, and may not be trying
 }
 
-func groupOf(d *statev1.DeniedCaller) group { return group{d.Service, d.Caller, d.Cause, d.Region} }
+func groupOf(d *statev1.DeniedCaller) group {
+	return group{service: d.Service, caller: d.Caller, cause: d.Cause, region: d.Region}
+}
 
 type period struct {
 	first, last time.Time
@@ -84,8 +87,13 @@ func (a *attempts) list() (all []*statev1.DeniedCaller) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for g, p := range a.periods {
+		trying := g
+		trying.isRoute = false
+		if _, isTrying := a.periods[trying]; g.isRoute && isTrying {
+			continue
+		}
 		// An endpoint watches its own service while it drains, which is not a call.
-		lasting := p.last.Sub(p.first) >= lastingAfter && g.caller != g.service
+		lasting := p.last.Sub(p.first) >= lastingAfter && g.caller != g.service && !g.isRoute
 		d := &statev1.DeniedCaller{Service: g.service, Caller: g.caller, Cause: g.cause, Region: g.region, Lasting: lasting}
 		if p.ip.IsValid() {
 			d.Address = p.ip.String()

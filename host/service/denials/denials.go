@@ -54,14 +54,28 @@ func New(st store.Store, services Services, presence *callerledger.Tracker) *Mon
 
 // NoteWatch records that a rule has denied a caller's watch.
 func (m *Monitor) NoteWatch(access sharing.Access, caller, region string) {
+	if m != nil {
+		m.attempts.add(deniedBy(access, caller, region), caller, netip.Addr{}, time.Now())
+	}
+}
+
+// NoteHiddenRoute records that a proxy responds 503 for a part of a site that it serves. That raises no
+// alarm, because the route may be meant for another proxy.
+func (m *Monitor) NoteHiddenRoute(access sharing.Access, caller, region string) {
 	if m == nil {
 		return
 	}
+	g := deniedBy(access, caller, region)
+	g.isRoute = true
+	m.attempts.add(g, caller, netip.Addr{}, time.Now())
+}
+
+func deniedBy(access sharing.Access, caller, region string) group {
 	g := group{service: access.Service, caller: caller, cause: statev1.DeniedCaller_CAUSE_CONSUMER}
 	if access.Admits(caller) {
 		g.cause, g.region = statev1.DeniedCaller_CAUSE_REGION, region
 	}
-	m.attempts.add(g, caller, netip.Addr{}, time.Now())
+	return g
 }
 
 // NoteCalls records the callers that a service's mTLS port has rejected, each with the milliseconds since.
@@ -94,7 +108,7 @@ func (m *Monitor) review(ctx context.Context) error {
 		return err
 	}
 	for service, c := range m.presence.Unplaced(table) {
-		g := group{service, c.Service, statev1.DeniedCaller_CAUSE_UNPLACED, c.Region}
+		g := group{service: service, caller: c.Service, cause: statev1.DeniedCaller_CAUSE_UNPLACED, region: c.Region}
 		m.attempts.add(g, c.Service, c.IP, time.Now())
 	}
 	own := m.attempts.list()

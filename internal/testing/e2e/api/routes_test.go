@@ -108,6 +108,7 @@ func TestAHiddenRouteNeverReachesABroaderRule(t *testing.T) {
 	edge := s.proxy("edge", flags, "shop.example.com/")
 	s.expect(edge, payments, "")
 	s.expect(edge, "shop.example.com/payroll", "shop.us-east")
+	s.AwaitOutput("dona status pay", "dona share add pay --consumer edge")
 	s.MustPrint(2, "reserved", "dona flag set dona-hidden-route dark --type bool")
 
 	s.Sh("dona share set pay --consumer web,edge")
