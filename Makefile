@@ -281,7 +281,7 @@ lint: api-check lint-conditions ## run lint-conditions, gofmt, go vet, the linte
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); echo 'run gofmt -w on these'; exit 1; }
 	@.ci/install flake8 mypy
 	flake8 --max-line-length 100 $$(git ls-files '*.py')
-	mypy --strict --disable-error-code import --follow-imports skip --cache-dir $(CACHE)/mypy $$(git ls-files '*.py' ':!internal/testing/e2e/verdict/testdata/*' ':!.ci/dist/acceptance/testdata/photos/*')
+	mypy --strict --disable-error-code import --follow-imports skip --cache-dir $(CACHE)/mypy $$(git ls-files '*.py' ':!internal/testing/e2e/verdict/testdata/*' ':!.ci/dist/acceptance/testdata/photos/*' ':!internal/testing/e2e/owntests/testdata/shop/runners/*')
 	$(GO) -C internal/testing/bench vet ./...
 	$(GO) -C .ci/tools test ./conditions ./apicheck
 	lint=$$(.ci/linter); for module in . cmd/dona-kube .ci/dist; do \
