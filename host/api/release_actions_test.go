@@ -130,7 +130,7 @@ var releaseStates = []struct {
 		r.must(donav1.ControlRolloutRequest_ACTION_ROLLBACK)
 		fatal(r.t, r.take(r.offers().Actions[0]))
 		r.run("v1")
-	}, "v2=100", "Go back to v1"},
+	}, "v2=100", "Go back to v1|Roll back"},
 	{"deferred abort", func(r stagedRelease) {
 		r.begin()
 		r.stopVariant("v1")
