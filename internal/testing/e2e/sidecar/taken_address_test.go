@@ -137,7 +137,7 @@ func loseMachine(s *system, hostStops bool) {
 	}
 	systest.Eventually(s, func() error {
 		if status, err := s.cluster.Dona("status web"); err != nil || strings.Contains(string(status), lostWeb) {
-			return fmt.Errorf("the host has not forgotten the endpoint, and the other program got %d passwords: %v\n%s", stolen.Load(), err, status)
+			return fmt.Errorf("the host has not forgotten the endpoint, and the other program got %d passwords: %w\n%s", stolen.Load(), err, status)
 		}
 		return nil
 	})
