@@ -23,7 +23,7 @@ var fixedTargets = []string{
 }
 
 // featurePackages are the system tests of which the fixed run has only a feature's main scenario.
-const featurePackages = "api boundaries checker console gateway healthchecks hostplugins identities mtls operations pools sidecar twohosts"
+const featurePackages = "api boundaries checker console gateway healthchecks hostplugins identities mtls operations pools sidecar twohosts verdict"
 
 func TestTheFixedRunIsAlwaysTheSame(t *testing.T) {
 	c := newCheckout(t)
