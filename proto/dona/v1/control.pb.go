@@ -1927,8 +1927,14 @@ type EndpointHeartbeat struct {
 	// With mtls: the services whose calls it has rejected by the sharing rule in the last minute, each
 	// with the milliseconds since the latest rejection. At most 32.
 	DeniedCallers map[string]uint32 `protobuf:"bytes,35,rep,name=denied_callers,json=deniedCallers,proto3" json:"denied_callers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The endpoint is a process without a port, such as a queue worker, and gets no calls. Fixed by the
+	// first message.
+	Worker bool `protobuf:"varint,36,opt,name=worker,proto3" json:"worker,omitempty"`
+	// With mtls: the people whom it has admitted in the last minute, or who still have a call open, each
+	// with the milliseconds since then. At most 32.
+	AdmittedPeople map[string]uint32 `protobuf:"bytes,37,rep,name=admitted_people,json=admittedPeople,proto3" json:"admitted_people,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *EndpointHeartbeat) Reset() {
@@ -2202,6 +2208,20 @@ func (x *EndpointHeartbeat) GetCertificate() *OwnCertificate {
 func (x *EndpointHeartbeat) GetDeniedCallers() map[string]uint32 {
 	if x != nil {
 		return x.DeniedCallers
+	}
+	return nil
+}
+
+func (x *EndpointHeartbeat) GetWorker() bool {
+	if x != nil {
+		return x.Worker
+	}
+	return false
+}
+
+func (x *EndpointHeartbeat) GetAdmittedPeople() map[string]uint32 {
+	if x != nil {
+		return x.AdmittedPeople
 	}
 	return nil
 }
@@ -3430,6 +3450,7 @@ type Endpoint struct {
 	// Set while the endpoint is silent: the fingerprint of its certificate, which it cannot renew. See
 	// CallerList.silent_certificates. Outside checksum format 1.
 	SilentCertificate []byte `protobuf:"bytes,8,opt,name=silent_certificate,json=silentCertificate,proto3" json:"silent_certificate,omitempty"`
+	Worker            bool   `protobuf:"varint,9,opt,name=worker,proto3" json:"worker,omitempty"` // it has no port, and gets no calls; outside checksum format 1
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -3518,6 +3539,13 @@ func (x *Endpoint) GetSilentCertificate() []byte {
 		return x.SilentCertificate
 	}
 	return nil
+}
+
+func (x *Endpoint) GetWorker() bool {
+	if x != nil {
+		return x.Worker
+	}
+	return false
 }
 
 type VariantWeight struct {
@@ -9098,6 +9126,9 @@ type SetServicePolicyRequest struct {
 	// Whether the primary of a TCP service is the one endpoint that passes its probe; requires the admin role.
 	PrimaryByProbe *bool `protobuf:"varint,18,opt,name=primary_by_probe,json=primaryByProbe,proto3,oneof" json:"primary_by_probe,omitempty"`
 	Force          bool  `protobuf:"varint,19,opt,name=force,proto3" json:"force,omitempty"` // apply the change even if it cuts off a connected caller
+	// Replaces ServicePolicy.open_paths. Requires the admin role while the mTLS ports refuse plaintext.
+	OpenPaths      []string `protobuf:"bytes,20,rep,name=open_paths,json=openPaths,proto3" json:"open_paths,omitempty"`
+	ClearOpenPaths bool     `protobuf:"varint,21,opt,name=clear_open_paths,json=clearOpenPaths,proto3" json:"clear_open_paths,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -9261,6 +9292,20 @@ func (x *SetServicePolicyRequest) GetPrimaryByProbe() bool {
 func (x *SetServicePolicyRequest) GetForce() bool {
 	if x != nil {
 		return x.Force
+	}
+	return false
+}
+
+func (x *SetServicePolicyRequest) GetOpenPaths() []string {
+	if x != nil {
+		return x.OpenPaths
+	}
+	return nil
+}
+
+func (x *SetServicePolicyRequest) GetClearOpenPaths() bool {
+	if x != nil {
+		return x.ClearOpenPaths
 	}
 	return false
 }
@@ -10541,8 +10586,10 @@ type ServicePolicy struct {
 	CrossBoundary      bool                   `protobuf:"varint,11,opt,name=cross_boundary,json=crossBoundary,proto3" json:"cross_boundary,omitempty"`               // callers inside a boundary may use endpoints outside it
 	Plaintext          *bool                  `protobuf:"varint,12,opt,name=plaintext,proto3,oneof" json:"plaintext,omitempty"`                                      // whether its mTLS ports accept plaintext; absent while they do not, and endpoints without mTLS may serve
 	PrimaryByProbe     bool                   `protobuf:"varint,13,opt,name=primary_by_probe,json=primaryByProbe,proto3" json:"primary_by_probe,omitempty"`          // the primary of a TCP service is the one endpoint that passes its probe
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The exact paths that anyone may read from its mTLS ports without an identity, for probes and metrics.
+	OpenPaths     []string `protobuf:"bytes,14,rep,name=open_paths,json=openPaths,proto3" json:"open_paths,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ServicePolicy) Reset() {
@@ -10664,6 +10711,13 @@ func (x *ServicePolicy) GetPrimaryByProbe() bool {
 		return x.PrimaryByProbe
 	}
 	return false
+}
+
+func (x *ServicePolicy) GetOpenPaths() []string {
+	if x != nil {
+		return x.OpenPaths
+	}
+	return nil
 }
 
 type ExposureCount struct {
@@ -13362,7 +13416,7 @@ type TrafficSplit_Boundary struct {
 
 func (x *TrafficSplit_Boundary) Reset() {
 	*x = TrafficSplit_Boundary{}
-	mi := &file_dona_v1_control_proto_msgTypes[121]
+	mi := &file_dona_v1_control_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13374,7 +13428,7 @@ func (x *TrafficSplit_Boundary) String() string {
 func (*TrafficSplit_Boundary) ProtoMessage() {}
 
 func (x *TrafficSplit_Boundary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[121]
+	mi := &file_dona_v1_control_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13415,7 +13469,7 @@ type ReleaseSummary_Evidence struct {
 
 func (x *ReleaseSummary_Evidence) Reset() {
 	*x = ReleaseSummary_Evidence{}
-	mi := &file_dona_v1_control_proto_msgTypes[122]
+	mi := &file_dona_v1_control_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13427,7 +13481,7 @@ func (x *ReleaseSummary_Evidence) String() string {
 func (*ReleaseSummary_Evidence) ProtoMessage() {}
 
 func (x *ReleaseSummary_Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[122]
+	mi := &file_dona_v1_control_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13477,7 +13531,7 @@ type ReleaseSummary_Action struct {
 
 func (x *ReleaseSummary_Action) Reset() {
 	*x = ReleaseSummary_Action{}
-	mi := &file_dona_v1_control_proto_msgTypes[123]
+	mi := &file_dona_v1_control_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13489,7 +13543,7 @@ func (x *ReleaseSummary_Action) String() string {
 func (*ReleaseSummary_Action) ProtoMessage() {}
 
 func (x *ReleaseSummary_Action) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[123]
+	mi := &file_dona_v1_control_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13545,8 +13599,7 @@ var File_dona_v1_control_proto protoreflect.FileDescriptor
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a google/protobuf/field_mask.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
-	"\x05Empty\"\xef\n" +
-	"\n" +
+	"\x05Empty\"\xa3\f\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
@@ -13586,11 +13639,16 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x11applied_primaries\x18  \x01(\v2\x1a.dona.v1.PrimaryAssignmentR\x10appliedPrimaries\x12\x1b\n" +
 	"\tformer_id\x18! \x01(\tR\bformerId\x129\n" +
 	"\vcertificate\x18\" \x01(\v2\x17.dona.v1.OwnCertificateR\vcertificate\x12T\n" +
-	"\x0edenied_callers\x18# \x03(\v2-.dona.v1.EndpointHeartbeat.DeniedCallersEntryR\rdeniedCallers\x1a9\n" +
+	"\x0edenied_callers\x18# \x03(\v2-.dona.v1.EndpointHeartbeat.DeniedCallersEntryR\rdeniedCallers\x12\x16\n" +
+	"\x06worker\x18$ \x01(\bR\x06worker\x12W\n" +
+	"\x0fadmitted_people\x18% \x03(\v2..dona.v1.EndpointHeartbeat.AdmittedPeopleEntryR\x0eadmittedPeople\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a@\n" +
 	"\x12DeniedCallersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1aA\n" +
+	"\x13AdmittedPeopleEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01B\x0f\n" +
 	"\r_bake_secondsB\n" +
@@ -13728,7 +13786,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x11CAUSE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fCAUSE_UNHEALTHY\x10\x01\x12\x15\n" +
 	"\x11CAUSE_TERMINATING\x10\x02\x12\x10\n" +
-	"\fCAUSE_SILENT\x10\x03\"\xda\x01\n" +
+	"\fCAUSE_SILENT\x10\x03\"\xf2\x01\n" +
 	"\bEndpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
@@ -13737,7 +13795,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\tlb_weight\x18\x05 \x01(\rR\blbWeight\x12\x12\n" +
 	"\x04zone\x18\x06 \x01(\tR\x04zone\x12\x12\n" +
 	"\x04mtls\x18\a \x01(\bR\x04mtls\x12-\n" +
-	"\x12silent_certificate\x18\b \x01(\fR\x11silentCertificate\"\xcf\x02\n" +
+	"\x12silent_certificate\x18\b \x01(\fR\x11silentCertificate\x12\x16\n" +
+	"\x06worker\x18\t \x01(\bR\x06worker\"\xcf\x02\n" +
 	"\rVariantWeight\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x16\n" +
 	"\x06weight\x18\x02 \x01(\rR\x06weight\x12!\n" +
@@ -14499,7 +14558,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x06delete\x18\x04 \x01(\bR\x06delete\x12\x16\n" +
 	"\x06nobody\x18\x05 \x01(\bR\x06nobody\x12#\n" +
 	"\rclear_regions\x18\x06 \x01(\bR\fclearRegions\x12\x14\n" +
-	"\x05force\x18\a \x01(\bR\x05force\"\x9b\a\n" +
+	"\x05force\x18\a \x01(\bR\x05force\"\xe4\a\n" +
 	"\x17SetServicePolicyRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x126\n" +
 	"\tresidency\x18\x02 \x01(\v2\x18.dona.v1.ResidencyPolicyR\tresidency\x12\x1a\n" +
@@ -14522,7 +14581,10 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vprimary_for\x18\x11 \x01(\tR\n" +
 	"primaryFor\x12-\n" +
 	"\x10primary_by_probe\x18\x12 \x01(\bH\x06R\x0eprimaryByProbe\x88\x01\x01\x12\x14\n" +
-	"\x05force\x18\x13 \x01(\bR\x05forceB\x14\n" +
+	"\x05force\x18\x13 \x01(\bR\x05force\x12\x1d\n" +
+	"\n" +
+	"open_paths\x18\x14 \x03(\tR\topenPaths\x12(\n" +
+	"\x10clear_open_paths\x18\x15 \x01(\bR\x0eclearOpenPathsB\x14\n" +
 	"\x12_hold_new_variantsB\x12\n" +
 	"\x10_audit_per_batchB\x0e\n" +
 	"\f_last_resortB\x16\n" +
@@ -14670,7 +14732,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fSTATE_AVAILABLE\x10\x01\x12\x11\n" +
 	"\rSTATE_SUSPECT\x10\x02\x12\x13\n" +
-	"\x0fSTATE_UNHEALTHY\x10\x03\"\xcd\x04\n" +
+	"\x0fSTATE_UNHEALTHY\x10\x03\"\xec\x04\n" +
 	"\rServicePolicy\x126\n" +
 	"\tresidency\x18\x01 \x01(\v2\x18.dona.v1.ResidencyPolicyR\tresidency\x12\x1a\n" +
 	"\bstrategy\x18\x02 \x01(\tR\bstrategy\x12@\n" +
@@ -14685,7 +14747,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	" \x01(\rR\x11upstreamTimeoutMs\x12%\n" +
 	"\x0ecross_boundary\x18\v \x01(\bR\rcrossBoundary\x12!\n" +
 	"\tplaintext\x18\f \x01(\bH\x00R\tplaintext\x88\x01\x01\x12(\n" +
-	"\x10primary_by_probe\x18\r \x01(\bR\x0eprimaryByProbeB\f\n" +
+	"\x10primary_by_probe\x18\r \x01(\bR\x0eprimaryByProbe\x12\x1d\n" +
+	"\n" +
+	"open_paths\x18\x0e \x03(\tR\topenPathsB\f\n" +
 	"\n" +
 	"_plaintext\"\xa3\x01\n" +
 	"\rExposureCount\x12\x12\n" +
@@ -15024,7 +15088,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 29)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 130)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 131)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -15174,20 +15238,21 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(*TestSummary)(nil),                  // 145: dona.v1.TestSummary
 	nil,                                  // 146: dona.v1.EndpointHeartbeat.LabelsEntry
 	nil,                                  // 147: dona.v1.EndpointHeartbeat.DeniedCallersEntry
-	nil,                                  // 148: dona.v1.PrimaryAssignment.ByRegionEntry
-	nil,                                  // 149: dona.v1.Boundaries.ByRegionEntry
-	(*TrafficSplit_Boundary)(nil),        // 150: dona.v1.TrafficSplit.Boundary
-	(*ReleaseSummary_Evidence)(nil),      // 151: dona.v1.ReleaseSummary.Evidence
-	(*ReleaseSummary_Action)(nil),        // 152: dona.v1.ReleaseSummary.Action
-	nil,                                  // 153: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 154: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 155: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 156: dona.v1.Release.ConfigEntry
-	nil,                                  // 157: dona.v1.StatusReply.VariantImagesEntry
-	nil,                                  // 158: dona.v1.ConnectionStatus.ExposedAddressesEntry
-	(*Plan)(nil),                         // 159: dona.v1.Plan
-	(*fieldmaskpb.FieldMask)(nil),        // 160: google.protobuf.FieldMask
-	(*structpb.Struct)(nil),              // 161: google.protobuf.Struct
+	nil,                                  // 148: dona.v1.EndpointHeartbeat.AdmittedPeopleEntry
+	nil,                                  // 149: dona.v1.PrimaryAssignment.ByRegionEntry
+	nil,                                  // 150: dona.v1.Boundaries.ByRegionEntry
+	(*TrafficSplit_Boundary)(nil),        // 151: dona.v1.TrafficSplit.Boundary
+	(*ReleaseSummary_Evidence)(nil),      // 152: dona.v1.ReleaseSummary.Evidence
+	(*ReleaseSummary_Action)(nil),        // 153: dona.v1.ReleaseSummary.Action
+	nil,                                  // 154: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 155: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 156: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 157: dona.v1.Release.ConfigEntry
+	nil,                                  // 158: dona.v1.StatusReply.VariantImagesEntry
+	nil,                                  // 159: dona.v1.ConnectionStatus.ExposedAddressesEntry
+	(*Plan)(nil),                         // 160: dona.v1.Plan
+	(*fieldmaskpb.FieldMask)(nil),        // 161: google.protobuf.FieldMask
+	(*structpb.Struct)(nil),              // 162: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
 	146, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
@@ -15195,223 +15260,224 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	32,  // 2: dona.v1.EndpointHeartbeat.applied_primaries:type_name -> dona.v1.PrimaryAssignment
 	31,  // 3: dona.v1.EndpointHeartbeat.certificate:type_name -> dona.v1.OwnCertificate
 	147, // 4: dona.v1.EndpointHeartbeat.denied_callers:type_name -> dona.v1.EndpointHeartbeat.DeniedCallersEntry
-	148, // 5: dona.v1.PrimaryAssignment.by_region:type_name -> dona.v1.PrimaryAssignment.ByRegionEntry
-	35,  // 6: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
-	46,  // 7: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	47,  // 8: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	53,  // 9: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	52,  // 10: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	159, // 11: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
-	5,   // 12: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
-	6,   // 13: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	44,  // 14: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	65,  // 15: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
-	43,  // 16: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
-	63,  // 17: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
-	42,  // 18: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
-	41,  // 19: dona.v1.ConfigSnapshot.connection:type_name -> dona.v1.ConnectionRules
-	149, // 20: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
-	45,  // 21: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
-	47,  // 22: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
-	46,  // 23: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	7,   // 24: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
-	48,  // 25: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
-	50,  // 26: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	50,  // 27: dona.v1.TrafficSplit.shares:type_name -> dona.v1.VariantShare
-	150, // 28: dona.v1.TrafficSplit.boundaries:type_name -> dona.v1.TrafficSplit.Boundary
-	58,  // 29: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
-	0,   // 30: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	54,  // 31: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	55,  // 32: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
-	8,   // 33: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	56,  // 34: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
-	9,   // 35: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	55,  // 36: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	57,  // 37: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	56,  // 38: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	53,  // 39: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	60,  // 40: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	74,  // 41: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	75,  // 42: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	76,  // 43: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	77,  // 44: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	74,  // 45: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	73,  // 46: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	72,  // 47: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	70,  // 48: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
-	67,  // 49: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
-	62,  // 50: dona.v1.StatsBatch.account:type_name -> dona.v1.CallAccount
-	10,  // 51: dona.v1.CallAccount.state:type_name -> dona.v1.CallAccount.State
-	64,  // 52: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
-	66,  // 53: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
-	68,  // 54: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
-	69,  // 55: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
-	69,  // 56: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
-	71,  // 57: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	139, // 58: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
-	1,   // 59: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	11,  // 60: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	82,  // 61: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	81,  // 62: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	48,  // 63: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	80,  // 64: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
-	160, // 65: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
-	161, // 66: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	12,  // 67: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
-	13,  // 68: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	15,  // 69: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
-	14,  // 70: dona.v1.Alert.remedy:type_name -> dona.v1.Alert.Remedy
-	17,  // 71: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	89,  // 72: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	81,  // 73: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	87,  // 74: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
-	88,  // 75: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
-	86,  // 76: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
-	16,  // 77: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
-	84,  // 78: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
-	84,  // 79: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
-	145, // 80: dona.v1.RolloutStatus.tests:type_name -> dona.v1.TestSummary
-	18,  // 81: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
-	151, // 82: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
-	152, // 83: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
-	20,  // 84: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
-	2,   // 85: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	21,  // 86: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
-	153, // 87: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	154, // 88: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	155, // 89: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	156, // 90: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	22,  // 91: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	79,  // 92: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	22,  // 93: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	23,  // 94: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	52,  // 95: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	161, // 96: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	161, // 97: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	40,  // 98: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	85,  // 99: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	90,  // 100: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	96,  // 101: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	116, // 102: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	117, // 103: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	120, // 104: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	115, // 105: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	114, // 106: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	112, // 107: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	157, // 108: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	46,  // 109: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	108, // 110: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	102, // 111: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
-	51,  // 112: dona.v1.StatusReply.traffic:type_name -> dona.v1.TrafficSplit
-	106, // 113: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
-	46,  // 114: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
-	158, // 115: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
-	107, // 116: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
-	104, // 117: dona.v1.ConnectionStatus.last_switch:type_name -> dona.v1.PrimarySwitch
-	103, // 118: dona.v1.ConnectionStatus.primary_checks:type_name -> dona.v1.PrimaryCheck
-	105, // 119: dona.v1.PrimarySwitch.unfenced:type_name -> dona.v1.UnfencedEndpoint
-	24,  // 120: dona.v1.Primary.state:type_name -> dona.v1.Primary.State
-	46,  // 121: dona.v1.Primary.endpoint:type_name -> dona.v1.Endpoint
-	109, // 122: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	110, // 123: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	111, // 124: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	113, // 125: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	25,  // 126: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	52,  // 127: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	161, // 128: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	161, // 129: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 130: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	77,  // 131: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	117, // 132: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	92,  // 133: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	94,  // 134: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	130, // 135: dona.v1.AttestationRequest.more:type_name -> dona.v1.AttestationRequest
-	131, // 136: dona.v1.AttestationReply.more:type_name -> dona.v1.AttestationReply
-	135, // 137: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	135, // 138: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	135, // 139: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	135, // 140: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	135, // 141: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	135, // 142: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	135, // 143: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	69,  // 144: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	134, // 145: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	133, // 146: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
-	35,  // 147: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
-	135, // 148: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
-	140, // 149: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
-	4,   // 150: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	137, // 151: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	137, // 152: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	136, // 153: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	137, // 154: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	137, // 155: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	138, // 156: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	4,   // 157: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	3,   // 158: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
-	141, // 159: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
-	140, // 160: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
-	26,  // 161: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
-	143, // 162: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
-	144, // 163: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
-	27,  // 164: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
-	28,  // 165: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
-	33,  // 166: dona.v1.PrimaryAssignment.ByRegionEntry.value:type_name -> dona.v1.AssignedPrimary
-	50,  // 167: dona.v1.TrafficSplit.Boundary.shares:type_name -> dona.v1.VariantShare
-	19,  // 168: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
-	30,  // 169: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	39,  // 170: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	61,  // 171: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	118, // 172: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	36,  // 173: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	59,  // 174: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	79,  // 175: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	83,  // 176: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	49,  // 177: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	91,  // 178: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	93,  // 179: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	95,  // 180: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	97,  // 181: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	98,  // 182: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	99,  // 183: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	100, // 184: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	100, // 185: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	128, // 186: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	121, // 187: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	123, // 188: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	125, // 189: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	126, // 190: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	127, // 191: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	130, // 192: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	38,  // 193: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	40,  // 194: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	78,  // 195: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	119, // 196: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	37,  // 197: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	29,  // 198: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	29,  // 199: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	85,  // 200: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	29,  // 201: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	92,  // 202: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	94,  // 203: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	96,  // 204: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	29,  // 205: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	29,  // 206: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	29,  // 207: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	101, // 208: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	101, // 209: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	129, // 210: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	122, // 211: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	124, // 212: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	29,  // 213: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	29,  // 214: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	29,  // 215: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	131, // 216: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	193, // [193:217] is the sub-list for method output_type
-	169, // [169:193] is the sub-list for method input_type
-	169, // [169:169] is the sub-list for extension type_name
-	169, // [169:169] is the sub-list for extension extendee
-	0,   // [0:169] is the sub-list for field type_name
+	148, // 5: dona.v1.EndpointHeartbeat.admitted_people:type_name -> dona.v1.EndpointHeartbeat.AdmittedPeopleEntry
+	149, // 6: dona.v1.PrimaryAssignment.by_region:type_name -> dona.v1.PrimaryAssignment.ByRegionEntry
+	35,  // 7: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
+	46,  // 8: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	47,  // 9: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	53,  // 10: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	52,  // 11: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	160, // 12: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	5,   // 13: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
+	6,   // 14: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
+	44,  // 15: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
+	65,  // 16: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
+	43,  // 17: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
+	63,  // 18: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
+	42,  // 19: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
+	41,  // 20: dona.v1.ConfigSnapshot.connection:type_name -> dona.v1.ConnectionRules
+	150, // 21: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
+	45,  // 22: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	47,  // 23: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	46,  // 24: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	7,   // 25: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
+	48,  // 26: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
+	50,  // 27: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	50,  // 28: dona.v1.TrafficSplit.shares:type_name -> dona.v1.VariantShare
+	151, // 29: dona.v1.TrafficSplit.boundaries:type_name -> dona.v1.TrafficSplit.Boundary
+	58,  // 30: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	0,   // 31: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
+	54,  // 32: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	55,  // 33: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	8,   // 34: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
+	56,  // 35: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	9,   // 36: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
+	55,  // 37: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	57,  // 38: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	56,  // 39: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	53,  // 40: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	60,  // 41: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
+	74,  // 42: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	75,  // 43: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	76,  // 44: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	77,  // 45: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	74,  // 46: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	73,  // 47: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	72,  // 48: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	70,  // 49: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	67,  // 50: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
+	62,  // 51: dona.v1.StatsBatch.account:type_name -> dona.v1.CallAccount
+	10,  // 52: dona.v1.CallAccount.state:type_name -> dona.v1.CallAccount.State
+	64,  // 53: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
+	66,  // 54: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
+	68,  // 55: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
+	69,  // 56: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
+	69,  // 57: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
+	71,  // 58: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
+	139, // 59: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	1,   // 60: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	11,  // 61: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	82,  // 62: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	81,  // 63: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	48,  // 64: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	80,  // 65: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
+	161, // 66: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
+	162, // 67: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	12,  // 68: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	13,  // 69: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	15,  // 70: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
+	14,  // 71: dona.v1.Alert.remedy:type_name -> dona.v1.Alert.Remedy
+	17,  // 72: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	89,  // 73: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	81,  // 74: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	87,  // 75: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
+	88,  // 76: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
+	86,  // 77: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
+	16,  // 78: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
+	84,  // 79: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
+	84,  // 80: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
+	145, // 81: dona.v1.RolloutStatus.tests:type_name -> dona.v1.TestSummary
+	18,  // 82: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
+	152, // 83: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
+	153, // 84: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
+	20,  // 85: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
+	2,   // 86: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	21,  // 87: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
+	154, // 88: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	155, // 89: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	156, // 90: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	157, // 91: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	22,  // 92: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	79,  // 93: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	22,  // 94: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	23,  // 95: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	52,  // 96: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	162, // 97: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	162, // 98: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	40,  // 99: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	85,  // 100: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	90,  // 101: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	96,  // 102: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	116, // 103: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	117, // 104: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	120, // 105: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	115, // 106: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	114, // 107: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	112, // 108: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	158, // 109: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	46,  // 110: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	108, // 111: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	102, // 112: dona.v1.StatusReply.connections:type_name -> dona.v1.ConnectionStatus
+	51,  // 113: dona.v1.StatusReply.traffic:type_name -> dona.v1.TrafficSplit
+	106, // 114: dona.v1.ConnectionStatus.plaintext_callers:type_name -> dona.v1.PlaintextCaller
+	46,  // 115: dona.v1.ConnectionStatus.refused_endpoints:type_name -> dona.v1.Endpoint
+	159, // 116: dona.v1.ConnectionStatus.exposed_addresses:type_name -> dona.v1.ConnectionStatus.ExposedAddressesEntry
+	107, // 117: dona.v1.ConnectionStatus.primaries:type_name -> dona.v1.Primary
+	104, // 118: dona.v1.ConnectionStatus.last_switch:type_name -> dona.v1.PrimarySwitch
+	103, // 119: dona.v1.ConnectionStatus.primary_checks:type_name -> dona.v1.PrimaryCheck
+	105, // 120: dona.v1.PrimarySwitch.unfenced:type_name -> dona.v1.UnfencedEndpoint
+	24,  // 121: dona.v1.Primary.state:type_name -> dona.v1.Primary.State
+	46,  // 122: dona.v1.Primary.endpoint:type_name -> dona.v1.Endpoint
+	109, // 123: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	110, // 124: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	111, // 125: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	113, // 126: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	25,  // 127: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	52,  // 128: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	162, // 129: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	162, // 130: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 131: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	77,  // 132: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	117, // 133: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	92,  // 134: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	94,  // 135: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	130, // 136: dona.v1.AttestationRequest.more:type_name -> dona.v1.AttestationRequest
+	131, // 137: dona.v1.AttestationReply.more:type_name -> dona.v1.AttestationReply
+	135, // 138: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	135, // 139: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	135, // 140: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	135, // 141: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	135, // 142: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	135, // 143: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	135, // 144: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	69,  // 145: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	134, // 146: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	133, // 147: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	35,  // 148: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
+	135, // 149: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
+	140, // 150: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
+	4,   // 151: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	137, // 152: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	137, // 153: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	136, // 154: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	137, // 155: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	137, // 156: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	138, // 157: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	4,   // 158: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	3,   // 159: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
+	141, // 160: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
+	140, // 161: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
+	26,  // 162: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
+	143, // 163: dona.v1.TestResults.runs:type_name -> dona.v1.TestRun
+	144, // 164: dona.v1.TestResults.tests:type_name -> dona.v1.TestCase
+	27,  // 165: dona.v1.TestRun.problem:type_name -> dona.v1.TestRun.Problem
+	28,  // 166: dona.v1.TestCase.outcomes:type_name -> dona.v1.TestCase.Outcome
+	33,  // 167: dona.v1.PrimaryAssignment.ByRegionEntry.value:type_name -> dona.v1.AssignedPrimary
+	50,  // 168: dona.v1.TrafficSplit.Boundary.shares:type_name -> dona.v1.VariantShare
+	19,  // 169: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
+	30,  // 170: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	39,  // 171: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	61,  // 172: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	118, // 173: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	36,  // 174: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	59,  // 175: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	79,  // 176: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	83,  // 177: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	49,  // 178: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	91,  // 179: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	93,  // 180: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	95,  // 181: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	97,  // 182: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	98,  // 183: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	99,  // 184: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	100, // 185: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	100, // 186: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	128, // 187: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	121, // 188: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	123, // 189: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	125, // 190: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	126, // 191: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	127, // 192: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	130, // 193: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	38,  // 194: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	40,  // 195: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	78,  // 196: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	119, // 197: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	37,  // 198: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	29,  // 199: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	29,  // 200: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	85,  // 201: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	29,  // 202: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	92,  // 203: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	94,  // 204: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	96,  // 205: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	29,  // 206: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	29,  // 207: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	29,  // 208: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	101, // 209: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	101, // 210: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	129, // 211: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	122, // 212: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	124, // 213: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	29,  // 214: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	29,  // 215: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	29,  // 216: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	131, // 217: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	194, // [194:218] is the sub-list for method output_type
+	170, // [170:194] is the sub-list for method input_type
+	170, // [170:170] is the sub-list for extension type_name
+	170, // [170:170] is the sub-list for extension extendee
+	0,   // [0:170] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -15439,7 +15505,7 @@ func file_dona_v1_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
 			NumEnums:      29,
-			NumMessages:   130,
+			NumMessages:   131,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
