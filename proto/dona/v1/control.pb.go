@@ -3865,6 +3865,7 @@ type TrafficSplit struct {
 	// serve. Empty = there are no weights, so all variants serve.
 	Shares        []*VariantShare          `protobuf:"bytes,1,rep,name=shares,proto3" json:"shares,omitempty"`
 	Boundaries    []*TrafficSplit_Boundary `protobuf:"bytes,2,rep,name=boundaries,proto3" json:"boundaries,omitempty"` // those whose callers get other shares
+	Worker        bool                     `protobuf:"varint,3,opt,name=worker,proto3" json:"worker,omitempty"`        // the service is a queue worker, which gets no traffic, so there are no shares
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3911,6 +3912,13 @@ func (x *TrafficSplit) GetBoundaries() []*TrafficSplit_Boundary {
 		return x.Boundaries
 	}
 	return nil
+}
+
+func (x *TrafficSplit) GetWorker() bool {
+	if x != nil {
+		return x.Worker
+	}
+	return false
 }
 
 // The regions that may serve this service. Evaluated first and never relaxed by later
@@ -6608,6 +6616,7 @@ type StartRolloutRequest struct {
 	// analysis adds to the stored checks, and replaces those with the same name. max_error_percent includes
 	// max_error_fraction. The trailer dona-stored-settings-bin reports which stored settings apply.
 	Overrides     *fieldmaskpb.FieldMask `protobuf:"bytes,42,opt,name=overrides,proto3" json:"overrides,omitempty"`
+	Worker        bool                   `protobuf:"varint,43,opt,name=worker,proto3" json:"worker,omitempty"` // set only by the host, for a service whose endpoints are workers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6934,6 +6943,13 @@ func (x *StartRolloutRequest) GetOverrides() *fieldmaskpb.FieldMask {
 		return x.Overrides
 	}
 	return nil
+}
+
+func (x *StartRolloutRequest) GetWorker() bool {
+	if x != nil {
+		return x.Worker
+	}
+	return false
 }
 
 // A test account for the rehearsal: either page and user, or header. The password, or the value of
@@ -7505,6 +7521,7 @@ type RolloutStatus struct {
 	TypedWarnings []*Alert            `protobuf:"bytes,38,rep,name=typed_warnings,json=typedWarnings,proto3" json:"typed_warnings,omitempty"` // one for each of warnings, in the same order
 	TypedAlarms   []*Alert            `protobuf:"bytes,39,rep,name=typed_alarms,json=typedAlarms,proto3" json:"typed_alarms,omitempty"`       // one for alarm, and one for a promoted variant that is failing
 	Tests         *TestSummary        `protobuf:"bytes,40,opt,name=tests,proto3" json:"tests,omitempty"`                                      // set if the rollout has the check of the canary's own tests
+	Worker        bool                `protobuf:"varint,42,opt,name=worker,proto3" json:"worker,omitempty"`                                   // the service is a queue worker, so the steps' percentages do not divide its jobs
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7824,6 +7841,13 @@ func (x *RolloutStatus) GetTests() *TestSummary {
 		return x.Tests
 	}
 	return nil
+}
+
+func (x *RolloutStatus) GetWorker() bool {
+	if x != nil {
+		return x.Worker
+	}
+	return false
 }
 
 // ReleaseSummary tells a person what is wrong with a release, for whom, what the host does about
@@ -13825,12 +13849,13 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"rollout_id\x18\x05 \x01(\tR\trolloutId\"K\n" +
 	"\fVariantShare\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12!\n" +
-	"\fbasis_points\x18\x02 \x01(\rR\vbasisPoints\"\xcc\x01\n" +
+	"\fbasis_points\x18\x02 \x01(\rR\vbasisPoints\"\xe4\x01\n" +
 	"\fTrafficSplit\x12-\n" +
 	"\x06shares\x18\x01 \x03(\v2\x15.dona.v1.VariantShareR\x06shares\x12>\n" +
 	"\n" +
 	"boundaries\x18\x02 \x03(\v2\x1e.dona.v1.TrafficSplit.BoundaryR\n" +
-	"boundaries\x1aM\n" +
+	"boundaries\x12\x16\n" +
+	"\x06worker\x18\x03 \x01(\bR\x06worker\x1aM\n" +
 	"\bBoundary\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12-\n" +
 	"\x06shares\x18\x02 \x03(\v2\x15.dona.v1.VariantShareR\x06shares\"S\n" +
@@ -14138,7 +14163,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\adropped\x18\x02 \x01(\rR\adropped\x12+\n" +
 	"\x0fexposure_counts\x18\x03 \x01(\bB\x02\x18\x01R\x0eexposureCounts\x12/\n" +
 	"\x13unattended_services\x18\x04 \x03(\tR\x12unattendedServices\x12\x19\n" +
-	"\bdelay_ms\x18\x05 \x01(\rR\adelayMs\"\xd8\r\n" +
+	"\bdelay_ms\x18\x05 \x01(\rR\adelayMs\"\xf0\r\n" +
 	"\x13StartRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -14185,7 +14210,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\rexplore_pages\x18' \x01(\rR\fexplorePages\x12\x1d\n" +
 	"\ainspect\x18( \x01(\bH\x05R\ainspect\x88\x01\x01\x12\x12\n" +
 	"\x04gate\x18) \x01(\tR\x04gate\x128\n" +
-	"\toverrides\x18* \x01(\v2\x1a.google.protobuf.FieldMaskR\toverridesB\x0e\n" +
+	"\toverrides\x18* \x01(\v2\x1a.google.protobuf.FieldMaskR\toverrides\x12\x16\n" +
+	"\x06worker\x18+ \x01(\bR\x06workerB\x0e\n" +
 	"\f_max_crashesB\x17\n" +
 	"\x15_min_capacity_percentB\x12\n" +
 	"\x10_standby_secondsB\v\n" +
@@ -14294,7 +14320,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x16KIND_SUCCESSOR_FAILING\x10\x0e\x12\x18\n" +
 	"\x14KIND_ROLLBACK_UNDONE\x10\x0f\x12\x10\n" +
 	"\fKIND_RELEASE\x10\x10\x12\x11\n" +
-	"\rKIND_CRASHING\x10\x11\"\xfa\x0f\n" +
+	"\rKIND_CRASHING\x10\x11\"\x92\x10\n" +
 	"\rRolloutStatus\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -14341,7 +14367,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0ebreached_check\x18% \x01(\tR\rbreachedCheck\x125\n" +
 	"\x0etyped_warnings\x18& \x03(\v2\x0e.dona.v1.AlertR\rtypedWarnings\x121\n" +
 	"\ftyped_alarms\x18' \x03(\v2\x0e.dona.v1.AlertR\vtypedAlarms\x12*\n" +
-	"\x05tests\x18( \x01(\v2\x14.dona.v1.TestSummaryR\x05tests\"\x84\x02\n" +
+	"\x05tests\x18( \x01(\v2\x14.dona.v1.TestSummaryR\x05tests\x12\x16\n" +
+	"\x06worker\x18* \x01(\bR\x06worker\"\x84\x02\n" +
 	"\x05Cause\x12\x15\n" +
 	"\x11CAUSE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vCAUSE_OTHER\x10\x01\x12\x12\n" +

@@ -269,6 +269,7 @@ type VariantStatus struct {
 	Rejected      map[string]string   `protobuf:"bytes,10,rep,name=rejected,proto3" json:"rejected,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // SyncVariants: why fields of CanaryControl were not applied, by field name
 	Cause         VariantStatus_Cause `protobuf:"varint,11,opt,name=cause,proto3,enum=dona.v1.VariantStatus_Cause" json:"cause,omitempty"`                                               // the fact that reason describes
 	Starting      bool                `protobuf:"varint,12,opt,name=starting,proto3" json:"starting,omitempty"`                                                                          // CAUSE_QUEUED and CAUSE_BLOCKED: an endpoint runs, but has not passed its health check yet
+	Hold          bool                `protobuf:"varint,13,opt,name=hold,proto3" json:"hold,omitempty"`                                                                                  // a queue worker of this variant must not start taking jobs now
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -387,6 +388,13 @@ func (x *VariantStatus) GetStarting() bool {
 	return false
 }
 
+func (x *VariantStatus) GetHold() bool {
+	if x != nil {
+		return x.Hold
+	}
+	return false
+}
+
 var File_dona_v1_variant_proto protoreflect.FileDescriptor
 
 const file_dona_v1_variant_proto_rawDesc = "" +
@@ -394,7 +402,7 @@ const file_dona_v1_variant_proto_rawDesc = "" +
 	"\x15dona/v1/variant.proto\x12\adona.v1\x1a\x15dona/v1/control.proto\"I\n" +
 	"\x13WatchVariantRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
-	"\avariant\x18\x02 \x01(\tR\avariant\"\xd2\a\n" +
+	"\avariant\x18\x02 \x01(\tR\avariant\"\xe6\a\n" +
 	"\rVariantStatus\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x122\n" +
@@ -409,7 +417,8 @@ const file_dona_v1_variant_proto_rawDesc = "" +
 	"\brejected\x18\n" +
 	" \x03(\v2$.dona.v1.VariantStatus.RejectedEntryR\brejected\x122\n" +
 	"\x05cause\x18\v \x01(\x0e2\x1c.dona.v1.VariantStatus.CauseR\x05cause\x12\x1a\n" +
-	"\bstarting\x18\f \x01(\bR\bstarting\x1a;\n" +
+	"\bstarting\x18\f \x01(\bR\bstarting\x12\x12\n" +
+	"\x04hold\x18\r \x01(\bR\x04hold\x1a;\n" +
 	"\rRejectedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x87\x01\n" +

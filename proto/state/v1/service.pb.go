@@ -2001,6 +2001,7 @@ type VariantHistory struct {
 	PromotionWatch        *PromotionWatch                    `protobuf:"bytes,9,opt,name=promotion_watch,json=promotionWatch,proto3" json:"promotion_watch,omitempty"`
 	GateReplaced          bool                               `protobuf:"varint,10,opt,name=gate_replaced,json=gateReplaced,proto3" json:"gate_replaced,omitempty"` // a user's plugin took the place of dona-compare in the latest promotion
 	RecordedPromotion     *RecordedPromotion                 `protobuf:"bytes,11,opt,name=recorded_promotion,json=recordedPromotion,proto3" json:"recorded_promotion,omitempty"`
+	Worker                bool                               `protobuf:"varint,12,opt,name=worker,proto3" json:"worker,omitempty"` // the service's endpoints are queue workers
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache
 }
@@ -2110,6 +2111,13 @@ func (x *VariantHistory) GetRecordedPromotion() *RecordedPromotion {
 		return x.RecordedPromotion
 	}
 	return nil
+}
+
+func (x *VariantHistory) GetWorker() bool {
+	if x != nil {
+		return x.Worker
+	}
+	return false
 }
 
 // The promotion whose PromotedTraffic has no end yet.
@@ -3958,7 +3966,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x05at_ms\x18\x03 \x01(\x03R\x04atMs\x12\x1f\n" +
 	"\vinstance_id\x18\x04 \x01(\x06R\n" +
 	"instanceId\x12\x16\n" +
-	"\x06detail\x18\x05 \x01(\tR\x06detail\"\x8b\x06\n" +
+	"\x06detail\x18\x05 \x01(\tR\x06detail\"\xa3\x06\n" +
 	"\x0eVariantHistory\x123\n" +
 	"\bvariants\x18\x01 \x03(\v2\x17.state.v1.VariantRecordR\bvariants\x12<\n" +
 	"\x06synced\x18\x02 \x03(\v2$.state.v1.VariantHistory.SyncedEntryR\x06synced\x12?\n" +
@@ -3973,7 +3981,8 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x0fpromotion_watch\x18\t \x01(\v2\x18.state.v1.PromotionWatchR\x0epromotionWatch\x12#\n" +
 	"\rgate_replaced\x18\n" +
 	" \x01(\bR\fgateReplaced\x12J\n" +
-	"\x12recorded_promotion\x18\v \x01(\v2\x1b.state.v1.RecordedPromotionR\x11recordedPromotion\x1a9\n" +
+	"\x12recorded_promotion\x18\v \x01(\v2\x1b.state.v1.RecordedPromotionR\x11recordedPromotion\x12\x16\n" +
+	"\x06worker\x18\f \x01(\bR\x06worker\x1a9\n" +
 	"\vSyncedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1aX\n" +
