@@ -20,7 +20,7 @@ export PATH := $(PATH):/usr/sbin:$(USER_CACHE)/tools/bin:$(USER_CACHE)/debian/bi
 export GOLANGCI_LINT_CACHE := $(or $(LINT_CACHE),$(CURDIR)/$(CACHE)/golangci-lint)
 
 SERVERS    := redis-server redis-sentinel prometheus
-TEST_TOOLS := $(SERVERS) actionlint caddy check_http flake8 mypy pebble postgres protoc python3-aiohttp python3-certifi python3-django python3-grpcio python3-httpx python3-psycopg python3-psycopg2 python3-pymysql python3-pytest python3-redis python3-requests chromium curl danted gh git gunicorn influxd ip java jq microsocks nats-server nginx node npm openssl php phpunit promtool python3 rspec ruby squid systemd-socket-activate tinyproxy tmux uwsgi_python3 valkey-sentinel valkey-server victoria-metrics
+TEST_TOOLS := $(SERVERS) actionlint caddy check_http flake8 mypy pebble postgres protoc python3-aiohttp python3-certifi python3-django python3-grpcio python3-httpx python3-psycopg python3-psycopg2 python3-pymysql python3-pytest python3-redis python3-requests chromium curl danted gh git gunicorn influxd ip java jq microsocks nats-server nft nginx node npm openssl php phpunit promtool python3 rspec ruby setpriv squid systemd-socket-activate tinyproxy tmux uwsgi_python3 valkey-sentinel valkey-server victoria-metrics
 KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager kubectl redis-server traefik victoria-metrics
 COMPAT_TOOLS := chromium curl ip openssl pebble prometheus python3 python3-grpcio redis-server tinyproxy unshare
 DIST_TOOLS := buildah busybox curl docker-registry git helm ip openssl redis-server rpm runc setpriv skopeo systemd-analyze umoci

@@ -13,14 +13,21 @@ import (
 const exposureInterval = time.Minute
 
 // exposureError means that other machines can reach the application without mTLS.
-type exposureError struct{ address, want string }
+type exposureError struct {
+	address, want string
+	cannotClose   error // nil unless dona has tried to close the port
+}
 
 func (e *exposureError) Error() string {
-	return fmt.Sprintf("the application listens on %s, where callers can bypass mTLS; make it listen only on %s", e.address, e.want)
+	text := fmt.Sprintf("the application listens on %s, where callers can bypass mTLS; make it listen only on %s", e.address, e.want)
+	if e.cannotClose != nil {
+		text += fmt.Sprintf(" (dona cannot close the port: %v)", e.cannotClose)
+	}
+	return text
 }
 
 // checkExposure updates the endpoint's ExposedAddress. It returns a *relocation if that requires a
-// new registration, and an *exposureError with RefuseExposure.
+// new registration, and with RefuseExposure an *exposureError unless the port can be closed.
 func (s *supervisor) checkExposure(ctx context.Context) error {
 	if s.AppAddress == "" {
 		return nil
@@ -31,7 +38,7 @@ func (s *supervisor) checkExposure(ctx context.Context) error {
 	case !listening, exposed == s.Endpoint.ExposedAddress:
 		return nil
 	case s.RefuseExposure:
-		return &exposureError{exposed, s.appAddress()}
+		return s.closePort(exposed)
 	case exposed != "":
 		s.Log.Warn("other machines can reach the application without mTLS", "address", exposed)
 	}
@@ -40,6 +47,26 @@ func (s *supervisor) checkExposure(ctx context.Context) error {
 		return &relocation{s.Endpoint, s.Health}
 	}
 	return nil
+}
+
+// closePort returns an *exposureError if the port stays open. An application that has chosen one
+// address is meant to be reached there, so that is not closed.
+func (s *supervisor) closePort(exposed string) error {
+	refusal := &exposureError{address: exposed, want: s.appAddress()}
+	if address, err := netip.ParseAddrPort(exposed); err != nil || !address.Addr().IsUnspecified() {
+		return refusal
+	}
+	if refusal.cannotClose = s.port.close(&s.Config); refusal.cannotClose != nil {
+		return refusal
+	}
+	return nil
+}
+
+// reopenPort must wait until the command has stopped.
+func (s *supervisor) reopenPort() {
+	if err := s.port.reopen(); err != nil {
+		s.Log.Warn("cannot remove the nftables rule; it ends with dona", "error", err)
+	}
 }
 
 // exposedAddress returns an address other than loopback at which the application's port is open, or "".

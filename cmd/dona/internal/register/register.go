@@ -56,8 +56,8 @@ type Config struct {
 	// AppAddress is where the application listens, if dona accepts mTLS for it at Endpoint.Address.
 	AppAddress string
 
-	// RefuseExposure stops a command that other machines can reach without mTLS. Otherwise the
-	// registration reports that.
+	// RefuseExposure closes the port of a command that other machines can reach without mTLS, or else
+	// stops the command. Without it, the registration reports that.
 	RefuseExposure bool
 
 	// Withdraw makes callers fail over if the hosts could not tell them to. Optional.
@@ -109,6 +109,7 @@ type supervisor struct {
 	healthySince time.Time          // zero while the health check fails
 
 	exposureChecked time.Time
+	port            closedPort
 }
 
 func (c *Config) appAddress() string { return cmp.Or(c.AppAddress, c.Endpoint.Address) }
@@ -117,6 +118,7 @@ func (c *Config) appAddress() string { return cmp.Or(c.AppAddress, c.Endpoint.Ad
 // by a host. The endpoint is deregistered and the command's processes are stopped by then.
 func Run(ctx context.Context, c Config) (err error) {
 	s := &supervisor{Config: c}
+	defer s.reopenPort()
 	if c.Command != nil {
 		// Otherwise a different application would be registered as this variant.
 		if c.Health.checkListening(ctx, c.appAddress()) == nil {
@@ -219,6 +221,7 @@ func (s *supervisor) monitor(ctx context.Context) (crashed bool, err error) {
 			}
 		case <-tick.C:
 			if s.registration == nil {
+				s.port.closeEarly(&s.Config)
 				continue
 			}
 			if id := s.registration.LeaseID(); id != lease {

@@ -117,18 +117,6 @@ func TestForbiddingPlaintextEndsItsConnections(t *testing.T) {
 	s.awaitResponse("http://"+address, "403 pay requires mTLS")
 }
 
-func TestAnApplicationThatIsReachableAroundMTLS(t *testing.T) {
-	s := newSystem(t, "python3")
-	const everywhere = "python3 -m http.server -b 0.0.0.0 -d empty {port}"
-	s.Must(os.Mkdir(s.Path("empty"), 0o755))
-	web := s.launch("run", "web", "--variant v1 --mtls -- "+everywhere)
-	web.ExpectExit(1)
-	web.WaitForOutput("where callers can bypass mTLS; make it listen only on 127.0.0.1:")
-
-	s.start("run", "db", "--variant v1 --tcp --mtls -- "+everywhere)
-	s.UntilPrinted("0.0.0.0:", "dona status db")
-}
-
 func TestRequestsFailOverWhileAnApplicationIsNotListening(t *testing.T) {
 	s := newSystem(t)
 	name := func(text string) http.HandlerFunc {

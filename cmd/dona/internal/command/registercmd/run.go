@@ -44,7 +44,8 @@ rolled out against the one that serves. When the variant is no longer required,
 dona drains the endpoint and stops the command. It exits 0 if the variant was
 retired, and 6 if it was rolled back. It does not restart the command.
 
-With --mtls, dona accepts mTLS for the command, which must listen on 127.0.0.1.
+With --mtls, dona accepts mTLS for the command, which should listen on 127.0.0.1.
+If it listens on all addresses, dona closes its port with nftables, or stops it.
 With --call, the command reaches another service through a local port.
 
 $DONA_RUN_FLAGS has the flags that apply unless the command line sets them.`,
