@@ -30,6 +30,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/command/applycmd"
 	"github.com/dodona-project/dodona/cmd/dona/internal/command/attestcmd"
+	"github.com/dodona-project/dodona/cmd/dona/internal/command/callcmd"
 	"github.com/dodona-project/dodona/cmd/dona/internal/command/callercmd"
 	"github.com/dodona-project/dodona/cmd/dona/internal/command/comparecmd"
 	"github.com/dodona-project/dodona/cmd/dona/internal/command/democmd"
@@ -83,7 +84,7 @@ func run(ctx context.Context, a *cliapp.App, args []string) int {
 // rootCommand builds the command tree.
 func rootCommand(a *cliapp.App, completing bool) *cobra.Command {
 	root := cliapp.Group("dona", "Dodona is a control plane that decides where each request goes, for services and for proxy pools",
-		attestcmd.Command(a), callercmd.Command(a), comparecmd.Command(a), plugincmd.Command(a), poolcmd.Command(a), proxycmd.Command(a), registercmd.Command(a),
+		attestcmd.Command(a), callcmd.Command(a), callercmd.Command(a), comparecmd.Command(a), plugincmd.Command(a), poolcmd.Command(a), proxycmd.Command(a), registercmd.Command(a),
 		registercmd.RunCommand(a), regioncmd.Command(a), setupcmd.Command(a), storecmd.Command(a), svidcmd.Command(a), uicmd.Command(a), xdscmd.Command(a), completionCommand(a), versionCommand(a))
 	root.AddCommand(slices.Concat(
 		applycmd.Commands(a, rolloutcmd.Watch), democmd.Commands(a), flagcmd.Commands(a), releasecmd.Commands(a),

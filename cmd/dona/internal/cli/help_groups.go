@@ -18,7 +18,7 @@ var commandGroups = map[string][]helpGroup{
 		{"Serve websites from this machine", "setup ship"},
 		{"Plugins, proxy pools and audits", "plugin pool attest"},
 		{"Service files", "diff validate export"},
-		{"Services", "service services register policy ingress share xds"},
+		{"Services", "service services register call policy ingress share xds"},
 		{"Feature flags", "segment bucket"},
 		{"Access", "token svid whoami"},
 		{"Operations", "store caller exec"},

@@ -28,6 +28,7 @@ type App struct {
 	Stdout, Stderr io.Writer
 	Getenv         func(string) string
 	Screen         *terminal.Screen // on Stdout
+	LogLevel       slog.Level       // of ServiceLogger
 
 	// Global flags.
 	Host         string
@@ -64,18 +65,21 @@ func (a *App) AddFlags(f *pflag.FlagSet) {
 func (a *App) ServiceLogger() *slog.Logger {
 	stdout, stderr := logqueue.New(a.Stdout, logqueue.Options{}), logqueue.Stderr(a.Stderr)
 	a.Stdout, a.Stderr, a.queues = stdout, stderr, []*logqueue.Queue{stdout, stderr}
-	log := slog.New(slog.NewTextHandler(stderr, nil))
+	options := &slog.HandlerOptions{Level: a.LogLevel}
+	log := slog.New(slog.NewTextHandler(stderr, options))
 	if a.JSON {
-		log = slog.New(slog.NewJSONHandler(stderr, nil))
+		log = slog.New(slog.NewJSONHandler(stderr, options))
 	}
 	logqueue.ReportDrops(log.Warn)
 	return log
 }
 
-func (a *App) closeQueues() {
+// CloseQueues writes the queued output. [App.Finish] calls it.
+func (a *App) CloseQueues() {
 	for _, q := range a.queues {
 		q.Close()
 	}
+	a.queues = nil
 }
 
 // Style returns the style of human-readable output.

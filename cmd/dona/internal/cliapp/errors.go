@@ -163,7 +163,7 @@ func OutputError(err error) error {
 // Finish reports how the command ended, flushes the output and returns the exit code. args is
 // the command line.
 func (a *App) Finish(ctx context.Context, err error, args []string) int {
-	defer a.closeQueues()
+	defer a.CloseQueues()
 	if err = cmp.Or(err, OutputError(a.writeErr)); err == nil {
 		return ExitOK
 	}

@@ -1,4 +1,4 @@
-// Package sidecar runs the ports that dona run and dona register open beside an application: one
+// Package sidecar runs the ports that dona run, dona register and dona call open beside an application: one
 // that accepts mTLS for it, and a local one for each service that it calls. Package proxy serves
 // HTTP on them, and package tunnel serves TCP.
 package sidecar
@@ -53,7 +53,7 @@ type Sidecar struct {
 	variables []string
 }
 
-// Open listens on the local ports. [Sidecar.Listen] adds the mTLS port.
+// Open listens on the local ports. [Sidecar.Listen] adds the mTLS port. An error begins with a service's name.
 func Open(c Config) (*Sidecar, error) {
 	s := &Sidecar{
 		config: c,
@@ -67,7 +67,7 @@ func Open(c Config) (*Sidecar, error) {
 	for _, call := range c.Calls {
 		if err := s.openCall(call, users); err != nil {
 			s.Close()
-			return nil, fmt.Errorf("--call %s: %w", call.Service, err)
+			return nil, fmt.Errorf("%s: %w", call.Service, err)
 		}
 	}
 	return s, nil

@@ -1,5 +1,5 @@
 // Package workload enrolls and renews workload identities, and creates the SDK client of a
-// long-running command. dona proxy, dona register and dona svid call it.
+// long-running command. dona proxy, dona register, dona call and dona svid call it.
 package workload
 
 import (

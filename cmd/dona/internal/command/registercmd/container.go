@@ -68,7 +68,7 @@ func (o *options) chooseCommand(c *ownedContainer, own []string) ([]string, erro
 		o.warnings = container.Warnings(own)
 		return own, nil
 	}
-	if len(o.sidecar.calls) > 0 {
+	if len(o.sidecar.Calls) > 0 {
 		return nil, cliapp.Usagef("--call cannot be used with a container of dona ship, whose loopback is not this machine's")
 	}
 	address, err := net.ResolveTCPAddr("tcp", cmp.Or(o.AppAddress, o.Endpoint.Address))

@@ -64,7 +64,7 @@ With --mtls, dona accepts mTLS on --address, and forwards to --app-address.`,
 				return err
 			}
 			defer w.Close()
-			if err := checkHandshake(ctx, a, w); err != nil {
+			if err := w.CheckHandshake(ctx, a); err != nil {
 				return err
 			}
 			return o.supervise(ctx, w, func(code int) int { return code })
@@ -255,12 +255,12 @@ func (o *options) dial(ctx context.Context, a *cliapp.App) (*workload.Workload, 
 		o.Command.Stdout, o.Command.Stderr = a.Stdout, a.Stderr
 	}
 	service := o.Endpoint.Service
-	options := workload.Options{Caller: service, Region: o.Endpoint.Region, Enroll: o.enroll, NoCalls: len(o.sidecar.calls) == 0}
+	options := workload.Options{Caller: service, Region: o.Endpoint.Region, Enroll: o.enroll, NoCalls: len(o.sidecar.Calls) == 0}
 	if o.hasSidecar() {
 		options.Cache = dona.WithCacheDir("") // the default, so that the application can restart without a host
 	}
 	zone := dona.WithZone(cmp.Or(o.Endpoint.Zone, a.Getenv("DONA_ZONE")))
-	w, err := workload.Dial(ctx, a, options, zone, dona.WithStreamGrace(streamGrace))
+	w, err := workload.Dial(ctx, a, options, zone, dona.WithStreamGrace(workload.StreamGrace))
 	switch {
 	case err != nil:
 		return nil, err

@@ -3,9 +3,9 @@ package registercmd
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net"
 	"net/url"
-	"slices"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -16,16 +16,10 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/register"
 	"github.com/dodona-project/dodona/cmd/dona/internal/sidecar"
 	"github.com/dodona-project/dodona/internal/spec/limits"
-	"github.com/dodona-project/dodona/internal/tunnel"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
 const (
-	maxCalls = 100
-
-	// streamGrace is how long a stream stays open after its variant is withdrawn, as in dona proxy.
-	streamGrace = 30 * time.Second
-
 	// A TCP service is unavailable while it drains, and pooled sessions never end by themselves.
 	tcpDrainTimeout = 3 * time.Second
 	// A database may have much to write before it exits.
@@ -34,11 +28,8 @@ const (
 
 // sidecarFlags are the flags for mTLS and calls by name that are not settings of the endpoint.
 type sidecarFlags struct {
+	workload.CallFlags
 	mtls, ownMTLS bool
-	texts         []string
-	calls         []sidecar.Call
-
-	deadPeerTimeout time.Duration
 }
 
 func (o *options) addSidecarFlags(f *pflag.FlagSet, appAddressUsage string) {
@@ -46,31 +37,14 @@ func (o *options) addSidecarFlags(f *pflag.FlagSet, appAddressUsage string) {
 	f.BoolVar(&o.sidecar.ownMTLS, "own-mtls", false, "tell callers that the application accepts mTLS itself, as one with the Go SDK's server does")
 	f.BoolVar(&o.Endpoint.TCP, "tcp", false, "the application serves TCP, as a database does; only the service's primary gets connections, unless an admin has set a strategy")
 	f.StringVar(&o.AppAddress, "app-address", "", appAddressUsage)
-	f.StringArrayVar(&o.sidecar.texts, "call", nil, "give the application a local port for `[tcp:]NAME[=ADDR]`, in $NAME_URL and $NAME_ADDR; ADDR is a fixed [HOST:]PORT or a socket's path; repeatable")
-	f.DurationVar(&o.sidecar.deadPeerTimeout, "dead-peer-timeout", tunnel.DefaultDeadPeerTimeout, "reset a connection of --call tcp: or of --tcp --mtls when the other machine has not responded for this long")
+	f.StringArrayVar(&o.sidecar.Texts, "call", nil, "give the application a local port for `[tcp:]NAME[=ADDR]`, in $NAME_URL and $NAME_ADDR; ADDR is a fixed [HOST:]PORT or a socket's path; repeatable")
+	o.sidecar.AddDeadPeerTimeout(f, "--call tcp: or of --tcp --mtls")
 }
 
-// parse validates the flags. Without a command, there is no environment in which to pass the address of a --call.
-func (s *sidecarFlags) parse(hasCommand bool) error {
-	if s.deadPeerTimeout < tunnel.MinDeadPeerTimeout || s.deadPeerTimeout > tunnel.MaxDeadPeerTimeout {
-		return cliapp.Usagef("--dead-peer-timeout must be between %s and %s, got %s", tunnel.MinDeadPeerTimeout, tunnel.MaxDeadPeerTimeout, s.deadPeerTimeout)
-	}
-	if len(s.texts) > maxCalls {
-		return cliapp.Usagef("--call is given %d times; the limit is %d", len(s.texts), maxCalls)
-	}
-	for _, text := range s.texts {
-		call, err := sidecar.ParseCall(text)
-		switch {
-		case err != nil:
-			return cliapp.Usagef("--call %v", err)
-		case slices.ContainsFunc(s.calls, func(c sidecar.Call) bool { return c.Service == call.Service }):
-			return cliapp.Usagef("--call names %s twice", call.Service)
-		case call.Address == "" && !hasCommand:
-			return cliapp.Usagef("without a command, --call requires a port, such as --call %s=8001", text)
-		}
-		s.calls = append(s.calls, call)
-	}
-	return nil
+func (s *sidecarFlags) parse(hasCommand bool) error { return s.Parse("--call", hasCommand) }
+
+func checkHandshake(ctx context.Context, a *cliapp.App, w *workload.Workload) error {
+	return w.CheckHandshake(ctx, a)
 }
 
 // completeMTLS requires an --app-address of this machine. The last hop has no mTLS, and the
@@ -107,13 +81,13 @@ func (o *options) useTCPDefaults(f *pflag.FlagSet) {
 	}
 }
 
-func (o *options) hasSidecar() bool { return o.sidecar.mtls || len(o.sidecar.calls) > 0 }
+func (o *options) hasSidecar() bool { return o.sidecar.mtls || len(o.sidecar.Calls) > 0 }
 
 // openSidecar opens the application's ports, and adapts c to them. The returned function closes them.
 func (o *options) openSidecar(ctx context.Context, w *workload.Workload, c *register.Config) (closeAll func(), _ error) {
 	config := sidecar.Config{
-		Client: w.Client, Calls: o.sidecar.calls, MTLS: o.sidecar.mtls, TCP: o.Endpoint.TCP, AppAddress: o.AppAddress,
-		DeadPeerTimeout: o.sidecar.deadPeerTimeout, ShutdownTimeout: o.StopTimeout, Log: w.Log,
+		Client: w.Client, Calls: o.sidecar.Calls, MTLS: o.sidecar.mtls, TCP: o.Endpoint.TCP, AppAddress: o.AppAddress,
+		DeadPeerTimeout: o.sidecar.DeadPeerTimeout, ShutdownTimeout: o.StopTimeout, Log: w.Log,
 	}
 	if health, err := url.Parse(o.Health.URL); err == nil && health.Host == o.AppAddress {
 		config.HealthTarget = health.RequestURI()
@@ -123,7 +97,7 @@ func (o *options) openSidecar(ctx context.Context, w *workload.Workload, c *regi
 	}
 	ports, err := sidecar.Open(config)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("--call %w", err)
 	}
 	if config.MTLS {
 		if err := ports.Listen(o.Endpoint); err != nil {

@@ -1,4 +1,4 @@
-package registercmd
+package workload
 
 import (
 	"context"
@@ -10,14 +10,13 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp/workload"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 )
 
-// checkHandshake rejects an identity that does not fit the hosts. The SDK treats a failed
+// CheckHandshake rejects an identity that does not fit the hosts. The SDK treats a failed
 // handshake as an outage and would retry it forever.
-func checkHandshake(ctx context.Context, a *cliapp.App, w *workload.Workload) error {
+func (w *Workload) CheckHandshake(ctx context.Context, a *cliapp.App) error {
 	target, err := a.HostAddress()
 	if err != nil {
 		return err
@@ -49,7 +48,7 @@ func causedByExpiry(own identity.Source, handshake error) bool {
 
 // handshakeMismatch returns an error only if the host's response proves a
 // misconfiguration. An unreachable host is not an error.
-func handshakeMismatch(ctx context.Context, w *workload.Workload, host string) (mismatch error) {
+func handshakeMismatch(ctx context.Context, w *Workload, host string) (mismatch error) {
 	config := &tls.Config{InsecureSkipVerify: true} // the callback below rejects every certificate
 	if w.Identity != nil {
 		config = identity.ClientTLS(w.Identity)
