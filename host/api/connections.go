@@ -60,6 +60,8 @@ func checkSameProtocol(first, b *donav1.EndpointHeartbeat) error {
 		return refusal.Field("mtls", text)
 	case b.Tcp && !first.Tcp:
 		return refusal.Field("tcp", text)
+	case b.Worker && !first.Worker:
+		return refusal.Field("worker", text)
 	}
 	return nil
 }

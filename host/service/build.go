@@ -39,7 +39,7 @@ type Snapshot struct {
 
 	// watched replaces this snapshot for watchers while only unhealthy or terminating
 	// endpoints are left. It lists them as eligible, for clients that ignore LastResort.
-	// Status shows their real state.
+	// Status shows their real state. It also keeps queue workers from watchers.
 	watched *Snapshot
 
 	head    uint64               // the version of the service's head, which the journal refers to
@@ -133,6 +133,9 @@ func (p *Plane) finish(tx store.ReadTx, s *Snapshot) error {
 	}
 	if s.connections.GetTcp().GetBalanced() {
 		route = keepBalanced
+	}
+	if s.hasWorkers() {
+		route = hideWorkers
 	}
 	if err := route(tx, s); err != nil {
 		return err

@@ -51,7 +51,7 @@ type origin struct {
 func prefetchEndpoint(tx store.Tx, lease *statev1.Lease, beat *donav1.EndpointHeartbeat) error {
 	service := lease.Scope
 	_, err := tx.GetMany(endpointKey(service, lease.Id), headKey(service), regions.Key, weightsKey(service), policyKey(service),
-		lastresort.Key(service), templateKey(service), connections.Key(service), addressKey(beat.Address))
+		lastresort.Key(service), templateKey(service), variantsKey(service), connections.Key(service), addressKey(beat.Address))
 	return err
 }
 
@@ -70,6 +70,9 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 	}
 	if version != 0 && !damaged && old.Source != source {
 		return refusal.New(refusal.AlreadyExists, "a controller and another registrant both use this endpoint ID; choose another ID")
+	}
+	if err := p.admitKind(tx, lease.Scope, beat, source); err != nil {
+		return err
 	}
 	lacksMTLS, err := p.Connections.Edit(tx, lease.Scope).Admit(beat, source, &old, previous)
 	if err != nil {
@@ -97,7 +100,7 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 	next := &statev1.EndpointState{
 		Endpoint: &donav1.Endpoint{
 			Id: beat.EndpointId, Address: beat.Address, Variant: beat.Variant, Region: beat.Region, Zone: beat.Zone,
-			Mtls: beat.Mtls,
+			Mtls: beat.Mtls, Worker: beat.Worker,
 		},
 		Labels:       beat.Labels,
 		Capacity:     beat.Capacity,

@@ -59,7 +59,7 @@ func (p *Plane) Scope(tx store.ReadTx, service string) (healthcheck.Scope, error
 }
 
 // Targets lists a service's endpoints that do not drain: those that do are about
-// to go by themselves.
+// to go by themselves. A queue worker has no address to check.
 func (p *Plane) Targets(tx store.ReadTx, service string) ([]healthcheck.Target, error) {
 	endpoints, err := p.endpointStates(tx, service)
 	if err != nil {
@@ -68,7 +68,7 @@ func (p *Plane) Targets(tx store.ReadTx, service string) ([]healthcheck.Target, 
 	targets := make([]healthcheck.Target, 0, len(endpoints))
 	for _, e := range endpoints {
 		ep := e.message
-		if ep.Draining {
+		if ep.Draining || ep.Endpoint.Worker {
 			continue
 		}
 		var labels []byte

@@ -19,7 +19,7 @@ func hasServed(head *statev1.ServiceHead) bool {
 
 // lacksMTLS reports whether the service's rule keeps all traffic from an endpoint.
 func (s *Snapshot) lacksMTLS(e *donav1.Endpoint) bool {
-	return connections.ForbidsPlaintext(s.connections) && !e.GetMtls()
+	return connections.ForbidsPlaintext(s.connections) && !e.GetMtls() && !e.GetWorker()
 }
 
 // unreachable reports whether the plaintext rule keeps the callers of this view from an endpoint.

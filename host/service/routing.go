@@ -83,7 +83,7 @@ func (s *Snapshot) addressConflicts() (warnings []string) {
 	first := make(map[string]*donav1.Endpoint, len(s.stored))
 	for _, stored := range s.stored {
 		e := stored.message
-		if e.Region == "" {
+		if e.Region == "" || e.Worker {
 			continue
 		}
 		other := first[e.Address]

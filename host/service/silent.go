@@ -33,6 +33,9 @@ func addressKey(address string) string {
 // retireEndpoint keeps the endpoint of an ended lease as silent, or releases its address.
 func retireEndpoint(tx store.Tx, lease *statev1.Lease, old *statev1.EndpointState, reason session.Reason) error {
 	service, e := lease.Scope, old.Endpoint
+	if e.GetWorker() { // it has no address
+		return nil
+	}
 	if lost := reason == session.Broken || reason == session.Expired; !lost || old.Draining && !old.Failed {
 		return releaseAddress(tx, service, e)
 	}
@@ -119,6 +122,9 @@ func saveSilent(tx store.Tx, service string, state *statev1.LastResortState) err
 // claimAddress makes a new or changed endpoint the owner of its address, and drops the
 // silent endpoints that had its address or ID. old may be nil. The caller touches service.
 func (p *Plane) claimAddress(tx store.Tx, service string, old, e *donav1.Endpoint) error {
+	if e.Worker {
+		return nil
+	}
 	var owner statev1.AddressOwner
 	if _, err := stored.LoadDerived(tx, addressKey(e.Address), &owner); err != nil {
 		return err

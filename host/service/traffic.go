@@ -21,6 +21,9 @@ import (
 
 // Traffic returns the split that is in effect. It reads the endpoints only if that may differ from the weights.
 func (p *Plane) Traffic(tx store.ReadTx, service string) (*donav1.TrafficSplit, error) {
+	if worker, err := isWorker(tx, service); err != nil || worker {
+		return &donav1.TrafficSplit{Worker: worker}, err
+	}
 	weights, _, err := p.Weights(tx, service)
 	if err != nil || len(weights.Weights) == 0 {
 		return &donav1.TrafficSplit{}, err
@@ -83,6 +86,9 @@ func (p *Plane) weightsApply(tx store.ReadTx, service string, weights *statev1.W
 
 // Traffic returns the split that callers make of a snapshot.
 func (s *Snapshot) Traffic(tx store.ReadTx) (*donav1.TrafficSplit, error) {
+	if worker, err := isWorker(tx, s.Config.Service); err != nil || worker {
+		return &donav1.TrafficSplit{Worker: worker}, err
+	}
 	if len(s.Config.Weights) == 0 {
 		return &donav1.TrafficSplit{}, nil
 	}

@@ -136,6 +136,7 @@ func (p *Plane) addPresentVariants(tx store.ReadTx, service string, history *sta
 	}
 	for _, e := range endpoints {
 		addVariant(history, &statev1.VariantRecord{Variant: e.message.Endpoint.Variant})
+		history.Worker = history.Worker || e.message.Endpoint.Worker
 	}
 	for _, w := range weights.Weights {
 		addVariant(history, &statev1.VariantRecord{Variant: w.Variant})

@@ -37,6 +37,7 @@ type OwnEndpoint struct {
 	FormerID       string
 	ExposedAddress string
 	HasTests       bool
+	Worker         bool
 }
 
 func (e *OwnEndpoint) check() error {
@@ -56,8 +57,11 @@ func (e *OwnEndpoint) check() error {
 			}
 		}
 	}
-	if err := name.Address(e.Address); err != nil {
+	if err := name.Address(e.Address); err != nil && !e.Worker {
 		return fmt.Errorf("address %w", err)
+	}
+	if e.Worker && e.Address != "" {
+		return errors.New("a worker cannot have an address")
 	}
 	if !e.TCP && (e.Replica || e.FormerID != "") {
 		return errors.New("a replica or a former ID requires TCP")

@@ -72,6 +72,10 @@ type OwnEndpoint struct {
 	// HasTests makes a rollout of the variant wait until this endpoint has run the release's own tests,
 	// as dona run --test does. The SDK does not run them.
 	HasTests bool
+
+	// Worker declares a process without an Address, such as a queue worker, which gets no calls. The
+	// SDK does not stop it after a rollback, as dona run --worker does.
+	Worker bool
 }
 
 // Registration keeps an endpoint registered until it is closed. It sends heartbeats at the

@@ -60,6 +60,7 @@ type Variant struct {
 	Checked            bool     // a check of its successor is still running
 	Rolling            bool     // it serves until a rolling update has replaced its endpoints
 	ForcedOut          bool     // an operator gave it a weight of 0
+	RejectedWorker     bool     // a queue worker that was rolled back or aborted
 	Flags              []string // that route to it
 }
 
@@ -108,6 +109,8 @@ func (s Service) blocker(v Variant, due bool) string {
 		return AwaitsConfirmation
 	case !s.Replicated:
 		return AwaitsReplicas
+	case v.RejectedWorker:
+		return "" // jobs are safer in their queue, even if nothing replaces it
 	case v.Fallback:
 		return "it takes over if the stable variant cannot serve"
 	case v.Stage == Quarantined && useless:

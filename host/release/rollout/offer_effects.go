@@ -27,6 +27,8 @@ func transitionEffect(s State, event Event, after *statev1.Rollout, traffic *don
 	case s.deferred == Aborted:
 		const format = "%s cannot serve all callers, so the abort waits until you start or repair it. Until then, %s When the abort completes, %s"
 		return fmt.Sprintf(format, s.Plan.Stable, split, abortedCanary(after.Spec))
+	case event == Rollback && traffic.GetWorker():
+		return fmt.Sprintf("%s%s is quarantined, and dona run stops its instances. Start %s, unless it is still running.", ending, canary, s.Plan.Stable)
 	case event == Rollback:
 		const format = "%sAfterwards, %s %s is quarantined: it gets no more requests, also from flags, and dona run stops its instances. Changes to your data, such as migrations, are not undone."
 		return fmt.Sprintf(format, ending, split, canary)
@@ -40,6 +42,8 @@ func transitionEffect(s State, event Event, after *statev1.Rollout, traffic *don
 		return "The rollout stays at its current step until you resume it."
 	case s.approved && s.last():
 		return "If its checks still pass, " + canary + " is promoted."
+	case s.approved && traffic.GetWorker():
+		return "If its checks still pass, " + canary + " takes jobs in the next step."
 	case s.approved:
 		return fmt.Sprintf("If its checks still pass, %s advances to %s%% of the traffic.", canary, units.Percent(s.Plan.step(s.Step+1).GetBasisPoints()))
 	}
@@ -86,6 +90,9 @@ func permissionEffect(req *donav1.ControlRolloutRequest, after *donav1.VariantSt
 
 // describeTraffic returns a sentence that starts in lower case.
 func describeTraffic(traffic *donav1.TrafficSplit) string {
+	if traffic.GetWorker() {
+		return "the instances that are running take the jobs."
+	}
 	text := describeShares(traffic.GetShares())
 	for _, boundary := range traffic.GetBoundaries() {
 		text += "; in " + boundary.Name + ", " + describeShares(boundary.Shares)

@@ -130,6 +130,9 @@ func nextRecord(old *statev1.Rollout, d Decision, counts Counts, wall, now time.
 	for i, c := range d.Checks {
 		if i >= len(n.Plan.Queries) {
 			r.BuiltinChecks = append(r.BuiltinChecks, c.proto())
+			if c.Name == verdict.UncaughtName {
+				r.BreachDifferences = append(r.BreachDifferences, c.effects.Difference)
+			}
 			continue
 		}
 		if !n.Phase.Live() && !c.runningSince.IsZero() {

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/base32"
@@ -90,6 +91,9 @@ func (c *Controller) Prepare(ctx context.Context, req *donav1.StartRolloutReques
 	if req.GetShareLimit() != 0 {
 		return nil, refusal.Field("share_limit", "is set only by the host, for a rolling update")
 	}
+	if req.GetWorker() {
+		return nil, refusal.Field("worker", "is set only by the host")
+	}
 	return c.prepare(ctx, req)
 }
 
@@ -154,15 +158,8 @@ func (p *Prepared) look(tx store.ReadTx) (s *scene, same bool, err error) {
 	if s, err = p.c.scene(tx, p.req.GetService()); err != nil || s == nil {
 		return nil, false, err
 	}
-	return s, s.state.Phase.Live() && proto.Equal(withoutTestsCheck(s.record.Spec), withoutTestsCheck(specOf(p.req))), nil
-}
-
-// specOf is what a rollout keeps of its request: all that makes it the same.
-func specOf(req *donav1.StartRolloutRequest) *donav1.StartRolloutRequest {
-	spec := limits.WithGate(req)
-	spec.Supersede, spec.Retry = false, false
-	spec.Overrides = nil
-	return spec
+	spec, err := p.c.specFor(tx, p.req)
+	return s, s.state.Phase.Live() && proto.Equal(withoutTestsCheck(s.record.Spec), withoutTestsCheck(spec)), err
 }
 
 // checkProviders asks each query's plugin whether it takes the query. away is
@@ -250,7 +247,7 @@ func (p *Prepared) supersede(tx store.Tx, actor string, s *scene) (err error) {
 // quarantine has to be lifted for it.
 func (c *Controller) allowed(tx store.ReadTx, s *scene, req *donav1.StartRolloutRequest) (lift bool, err error) {
 	service, canary, stable := req.GetService(), req.GetCanaryVariant(), req.GetStableVariant()
-	if err := records.RejectTCP(tx, service, "rollouts"); err != nil {
+	if err := cmp.Or(records.RejectTCP(tx, service, "rollouts"), c.checkWorkerSettings(tx, req)); err != nil {
 		return false, err
 	}
 	live := s != nil && s.state.Phase.Live()
@@ -352,7 +349,11 @@ func (c *Controller) holdsAll(tx store.ReadTx, service, canary, stable string) e
 }
 
 func (p *Prepared) begin(tx store.Tx, actor string, before *scene) (*statev1.Rollout, error) {
-	c, id, req, spec := p.c, p.id, p.req, specOf(p.req)
+	c, id, req := p.c, p.id, p.req
+	spec, err := c.specFor(tx, req)
+	if err != nil {
+		return nil, err
+	}
 	service := spec.GetService()
 	now := units.ToMS(tx.Now())
 	r := &statev1.Rollout{

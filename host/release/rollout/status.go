@@ -51,6 +51,9 @@ func (c *Controller) summarizedStatus(tx store.ReadTx, service string, r *statev
 		st.TypedAlarms = append(st.TypedAlarms, failing)
 	}
 	st.Summary, st.Outcome = summarize(in), summary.Outcome(in)
+	if in.LeftNoWorker() {
+		st.Reason += "; " + st.StableVariant + " is not running, so start it"
+	}
 	return st, nil
 }
 
@@ -75,7 +78,7 @@ func (c *Controller) statusWithoutSummary(tx store.ReadTx, service string, r *st
 		StepStartedUnix: r.GetStepStartedUnixMs() / 1000, DwellMs: uint64(max(0, s.Dwell-s.unmeasured).Milliseconds()),
 		CanaryRequests: counts.Requests, CanaryErrors: counts.Errors, CanaryCrashes: s.crashes,
 		CanaryAbandoned: callstats.Total(e.Traffic.Step.Canary.GetAbandoned()), CanaryWaiting: open.Waiting(0), CanaryStreams: open.Streams(),
-		AwaitingApproval: s.awaitingApproval, Automatic: r.GetSpec().GetAuto(),
+		AwaitingApproval: s.awaitingApproval, Automatic: r.GetSpec().GetAuto(), Worker: r.GetSpec().GetWorker(),
 	}
 	if update := e.fleet.Update; update != nil {
 		st.TrafficBasisPoints = records.Pods{Canary: e.Endpoints, Stable: e.fleet.StableEndpoints, Proxies: int(update.JoinedProxies)}.Share(s.trafficShare())
@@ -152,6 +155,7 @@ func (c *Controller) statusWithoutSummary(tx store.ReadTx, service string, r *st
 		}
 	case len(r.GetBuiltinChecks()) > 0:
 		st.Analysis = append(st.Analysis, cloneChecks(r.GetBuiltinChecks())...)
+	case st.Worker: // no error limit applies
 	case s.Phase == Promoted && !s.Unverified && s.StepStarted.IsZero(): // a switch has no checks
 	default:
 		st.Analysis = append(st.Analysis, Check{}.from(in.IdleCheck()).proto())
@@ -223,8 +227,11 @@ func reason(s State, e Evidence, st *donav1.RolloutStatus) string {
 	if s.Phase == Paused {
 		fmt.Fprintf(&b, "%s; ", s.Reason)
 	}
-	left := s.timeLeft()
-	fmt.Fprintf(&b, "step %d of %d at %s %%: observed for %s of %s, %s left", s.Step+1, len(s.Plan.Steps), units.Percent(s.trafficShare()),
+	left, share := s.timeLeft(), " at "+units.Percent(s.trafficShare())+" %"
+	if st.Worker {
+		share = ""
+	}
+	fmt.Fprintf(&b, "step %d of %d%s: observed for %s of %s, %s left", s.Step+1, len(s.Plan.Steps), share,
 		(s.Dwell - s.unmeasured).Round(100*time.Millisecond), s.Plan.durationWithDelay(s.Step), left.Round(100*time.Millisecond))
 	if s.Phase == Paused {
 		b.WriteString(" (timer stopped)")

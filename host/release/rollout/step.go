@@ -377,7 +377,8 @@ func (d *Decision) withdraw(to Phase, e Evidence, typed transitionCause, cause, 
 	// An operator can always end a rollout that has nothing left to serve with.
 	hostEndsStep := n.inStep() && e.Op == NoOp
 	worthWaiting := mayServe || n.lastResort != "" || hostEndsStep
-	useful := n.Phase != Aborted && worthWaiting
+	// A queue keeps its jobs until stable returns.
+	useful := n.Phase != Aborted && worthWaiting && !n.Plan.spec.GetWorker()
 	if e.stableProblem() != "" && useful {
 		// Standby covers missing endpoints. It does not cover failing ones.
 		keep := n.inStep() && e.Endpoints > 0 && e.traffic().OnlyStableFails()

@@ -93,6 +93,9 @@ func (c *Controller) summaryOfTransition(tx store.ReadTx, d Decision, r *statev1
 	case in.Share > 0 && len(f.WithoutCanary) > 0:
 		in.Exception, in.Boundaries = s.Plan.Stable, f.WithoutCanary
 	}
+	if r.Spec.GetWorker() { // its rollback does not wait for stable
+		in.Running = map[string]bool{s.Plan.Stable: !f.StableDown, s.Plan.Canary: true}
+	}
 	withdraws := d.Event == Rollback || d.Event == WasAborted || s.deferred != 0
 	if c.variants.Records != nil {
 		in.OwnGate = c.gateReplaced()

@@ -31,6 +31,9 @@ const (
 // needsVerification reports whether d ends the rollout by taking traffic from a
 // canary that serves.
 func needsVerification(s *scene, d Decision) bool {
+	if s.state.Plan.spec.GetWorker() { // no request could show that stable fails
+		return false
+	}
 	if s.state.Phase == Aborted && d.Event == Rollback {
 		return s.record.GetVerifyAfterUnix() != 0
 	}

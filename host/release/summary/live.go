@@ -45,6 +45,8 @@ func (in *Input) weighted() string {
 	switch {
 	case in.Past, in.current() == "":
 		return ""
+	case in.worker():
+		return in.takingJobs()
 	case in.Rolling && records.Promoted(in.Rollout) && in.runs(in.stable()):
 		return in.canary() + " is replacing " + in.stable()
 	case in.live() && in.Share == units.FullShare:
@@ -61,6 +63,8 @@ func (in *Input) stage() string {
 	switch {
 	case !in.live(), in.Rollout.GetDeferred() != 0:
 		return ""
+	case in.inStep() && in.worker():
+		return fmt.Sprintf("step %d of %d", in.Rollout.StepIndex+1, len(in.Status.Steps))
 	case in.inStep():
 		return fmt.Sprintf("step %d of %d, at %s%%", in.Rollout.StepIndex+1, len(in.Status.Steps), units.Percent(in.Share))
 	case !in.Rollout.ReadyForTests:
@@ -261,11 +265,11 @@ func (in *Input) running() *finding {
 	switch {
 	case !in.inStep() && in.Rollout.ReadyForTests && len(in.failedAttempts()) > 0:
 		f.level, f.evidence, f.actions = notice, in.failedAttempts(), []*action{in.abort()}
-		f.headline = in.canary() + " cannot get visitors yet, because a check has no result"
+		f.headline = in.canary() + " cannot get " + in.work() + "s yet, because a check has no result"
 		f.attention = true
 		f.now = append(f.now, "Dodona repeats the check")
 	case !in.inStep() && in.Rollout.ReadyForTests:
-		f.headline = in.canary() + " is being checked before its first visitor"
+		f.headline = in.canary() + " is being checked before its first " + in.work()
 	case !in.inStep():
 		f.level, f.headline = in.describeStart()
 		f.evidence = in.awaitedEvidence()

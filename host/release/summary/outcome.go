@@ -184,7 +184,7 @@ func (in *Input) describeFallback(f *finding) {
 		return v.Variant == fallback && v.Stage == statev1.VariantRecord_STAGE_RETIRING
 	})
 	switch {
-	case !kept || !in.runs(fallback):
+	case !kept || !in.runs(fallback) || in.worker():
 		f.now = []string{in.serving()}
 	case bake.GetUnproven() != "":
 		f.now = []string{in.serving(), fallback + " stays ready until the usual routes have worked"}
@@ -266,7 +266,7 @@ func (in *Input) describeRollback() string {
 		return c.Verdict == donav1.Verdict_VERDICT_BREACH && !c.Advisory
 	})
 	outcome := variant + " was rolled back"
-	if r.StepStartedMs == 0 && r.WithdrawnShare == 0 {
+	if r.StepStartedMs == 0 && r.WithdrawnShare == 0 && !in.worker() {
 		outcome = variant + " was stopped before its first visitor"
 	}
 	difference := cmp.Or(in.Status.Difference, cmp.Or(in.Status.Differences...))
@@ -280,6 +280,8 @@ func (in *Input) describeRollback() string {
 		return variant + " was rolled back on request"
 	case breached >= 0 && isTests(in.Status.Analysis[breached]):
 		return outcome + ", because it failed its tests"
+	case breached >= 0 && in.Status.Analysis[breached].Name == verdict.UncaughtName && in.worker():
+		return outcome + ", because it printed a new uncaught error"
 	case rehearsed && route == "":
 		return outcome + ", because it failed the rehearsal"
 	case rehearsed && lostContent:
@@ -290,6 +292,8 @@ func (in *Input) describeRollback() string {
 		return outcome + ", because its requests exceeded a limit"
 	case breached >= 0:
 		return outcome + ", because it failed " + checkNamed(in.Status.Analysis[breached].Name)
+	case r.Crashes > 0 && in.worker():
+		return outcome + ", because its command exited"
 	case r.Crashes > 0:
 		return outcome + ", because it crashed or failed its health check"
 	}
@@ -353,6 +357,9 @@ func (in *Input) noInstance() *finding {
 	isMissing := variant != "" && !in.runs(variant)
 	if in.Past || waitsForStart || !isMissing {
 		return nil
+	}
+	if in.worker() {
+		return in.stoppedWorker(variant)
 	}
 	f := &finding{level: failed, variant: variant, headline: variant + " has no healthy instance", attention: true}
 	switch {

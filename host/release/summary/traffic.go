@@ -371,6 +371,9 @@ func (in *Input) uncaughtErrors() *finding {
 	if in.Recent.Bad > 0 {
 		advice = fmt.Sprintf("%d of %s failed in the last minute, so look it up in the log", in.Recent.Bad, count(in.Recent.Total, "request"))
 	}
+	if in.worker() {
+		advice = "An error that keeps occurring during the steps rolls it back, so look it up in the log"
+	}
 	f.now = []string{in.serving(), advice}
 	f.actions = []*action{in.accept("Accept this error", variant, printed[0].Difference), in.report(variant)}
 	return f

@@ -67,6 +67,11 @@ func (m *Manager) LoadFleet(tx store.ReadTx, service string, r *statev1.Rollout,
 		f.Update = records.RollingUpdate(history, p.Canary)
 		f.InheritedWait = f.Update != nil && m.inheritsWait(r.GetSpec(), f.Update.GetControl().GetSettings())
 	}
+	if r.GetSpec().GetWorker() {
+		if f.NewError, err = newCanaryError(tx, service, r); err != nil {
+			return f, err
+		}
+	}
 	if services, hasPlans := m.Service.(planner.Services); hasPlans {
 		f.CanaryExcluded, err = planner.LoadExclusion(tx, services, service, p.Canary)
 		if err != nil {

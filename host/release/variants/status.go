@@ -114,6 +114,9 @@ func (m *Manager) Status(tx store.ReadTx, service, variant string) (*donav1.Vari
 			st.Reason = "a deployment is in progress; see dona deploy status " + service
 		}
 	}
+	if l.Worker {
+		l.describeWorker(st)
+	}
 	if st.Outcome == aborted && wasWithdrawn(v, st.Rollout) {
 		st.Cause = donav1.VariantStatus_CAUSE_WITHDRAWN
 	}

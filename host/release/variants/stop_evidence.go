@@ -98,7 +98,8 @@ func (m *Manager) stopEvidence(tx store.ReadTx, l *lineup, variant string) (s li
 	v.StandbyLeft, v.MinCapacityPercent = units.Millis(uint64(record.GetStandbyMs())), int(record.GetMinCapacityPercent())
 	v.Fallback = l.mayBeReinstated(variant) || l.rollingOut() && l.rollout.GetFallbackVariant() == variant
 	v.Rolling, v.ForcedOut = l.weights.Proportional && l.onStandby(variant), l.forcedOut(variant)
-	v.Protects = l.awaitsVisitors(variant)
+	v.Protects = l.awaitsVisitors(variant) && !l.Worker
+	v.RejectedWorker = l.isRejectedWorker(variant)
 	v.Checked = !l.checkedUntil(variant).IsZero()
 	silent, inUse, unlistedErr := m.unlisted(tx, l.service, variant)
 	v.Unlisted = max(silent, inUse)

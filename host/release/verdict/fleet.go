@@ -61,6 +61,8 @@ type Fleet struct {
 
 	WithoutMTLS []string // the connected callers that can use only stable, because the canary requires mTLS
 
+	NewError *donav1.UncaughtError // of a queue worker: the most frequent one that only the canary has printed
+
 	Update *donav1.SyncVariantsRequest // nil unless a controller runs the canary
 	// InheritedWait means that evidence_wait is the limit that a controller's service gets by
 	// default, and not the user's request to wait.
@@ -137,7 +139,8 @@ func (in *Input) SharesCrashes() bool {
 	f := in.Fleet
 	crashing := f.Crashes > in.Crashes || f.Disconnected > 0
 	stableToo := f.StableDown && f.StableCrashed
-	return in.Plan.Gate == Compare && crashing && stableToo
+	compared := in.Plan.Gate == Compare && !in.Plan.Spec.GetWorker()
+	return compared && crashing && stableToo
 }
 
 // CrashesToRollback is how many further crashes roll back a canary that has had some.

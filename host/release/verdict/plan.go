@@ -214,7 +214,10 @@ func (p Plan) ErrorLimit() float64 {
 func (p Plan) relativeLimits() bool { return p.Spec.GetCompareStable() }
 
 // excusesSharedFaults reports whether crashes and hangs count only if stable does not have them too.
-func (p Plan) excusesSharedFaults() bool { return p.relativeLimits() || p.Gate == Compare }
+// A queue worker would lose jobs while the host waits to see that.
+func (p Plan) excusesSharedFaults() bool {
+	return p.relativeLimits() || p.Gate == Compare && !p.Spec.GetWorker()
+}
 
 func (p Plan) percentile() float64 {
 	return cmp.Or(p.Spec.GetLatencyPercentile(), defaults.LatencyPercentile)

@@ -90,6 +90,8 @@ func (in *Input) trafficReason() (reason string, unverified bool) {
 	pastEvidenceStep := !noTraffic && !in.gathersEvidence() && !in.Fleet.StableDown
 	unchecked := !rehearsed && !DecidesWithoutTraffic(p.Spec)
 	switch {
+	case p.Spec.GetWorker():
+		return passed + "; Dodona does not see whether it got jobs", false
 	case !p.comparisonDecides():
 		return passed, false
 	case noTraffic && a.Compared < p.Limit.minimum() && unchecked:

@@ -120,6 +120,9 @@ func (in *Input) TrafficChecks() (checks []Check) {
 	if in.Traffic.WarmupLeft > 0 {
 		rules = []trafficRule{warmupRule}
 	}
+	if in.Plan.Spec.GetWorker() {
+		rules = []trafficRule{workerRule}
+	}
 	for _, rule := range rules {
 		if c, applies := rule.check(in); applies {
 			checks = append(checks, in.limitRepetitions(in.waiveWithoutTraffic(c)))

@@ -103,7 +103,7 @@ func (c Editor) Admit(beat *donav1.EndpointHeartbeat, source string, old *statev
 	if err == nil && beat.Tcp {
 		err = c.recoverPrimaries(beat, old.Endpoint != nil)
 	}
-	return ForbidsPlaintext(record) && !beat.Mtls, err
+	return ForbidsPlaintext(record) && !beat.Mtls && !beat.Worker, err
 }
 
 // Arrive makes the decisions that wait for an eligible endpoint, since one that is starting or has

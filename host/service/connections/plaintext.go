@@ -117,7 +117,7 @@ func (c Editor) markEndpoints(forbidden bool) error {
 		return err
 	}
 	for _, from := range endpoints {
-		lacks := forbidden && !from.Endpoint.Mtls
+		lacks := forbidden && !from.Endpoint.Mtls && !from.Endpoint.Worker
 		if from.LacksMtls == lacks {
 			continue
 		}

@@ -79,7 +79,7 @@ func Warning(tx store.ReadTx, beat *donav1.EndpointHeartbeat) (string, error) {
 	record, err := Load(tx, beat.Service)
 	serving := !beat.Draining && !beat.Failed
 	switch {
-	case err != nil:
+	case err != nil, beat.Worker:
 	case ForbidsPlaintext(record) && !beat.Mtls:
 		return LacksMTLSWarning(beat.Service, []string{beat.EndpointId}), nil
 	case record.Tcp != nil && serving:

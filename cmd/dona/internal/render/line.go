@@ -47,7 +47,7 @@ func Brief(r Rollout) string {
 	st := r.Status
 	text := fmt.Sprintf("%s -> %s %s", Clean(st.GetStableVariant()), Clean(st.GetCanaryVariant()), State(st.GetState()))
 	if n := len(st.GetSteps()); n > 0 && !Ended(st.GetState()) && begun(st) {
-		text += fmt.Sprintf(" step %d/%d at %g %%", st.GetStepIndex()+1, n, stepPercent(st, int(st.GetStepIndex()), st.GetStepPercent()))
+		text += fmt.Sprintf(" step %d/%d%s", st.GetStepIndex()+1, n, atShare(st))
 	}
 	if checks := notableChecks(st); len(checks) > 0 {
 		text += ": " + strings.Join(checks, ", ")

@@ -158,7 +158,11 @@ func (s Style) quarantineRows(r Rollout) []string {
 	if names == "" {
 		return nil
 	}
-	return []string{"  quarantined  " + names + s.Dim("  (receives no requests until the quarantine is lifted)")}
+	effect := "receives no requests"
+	if r.Status.GetWorker() {
+		effect = "does not start"
+	}
+	return []string{"  quarantined  " + names + s.Dim("  ("+effect+" until the quarantine is lifted)")}
 }
 
 // quarantined names the quarantined variants and counts the dormant ones.
@@ -228,6 +232,9 @@ func (s Style) step(st *donav1.RolloutStatus, i int, percent uint32) string {
 		mark, code = "!", stateColor(st.GetState())
 	default:
 		mark, code = ">", stateColor(st.GetState())
+	}
+	if st.GetWorker() {
+		return s.paint(code, fmt.Sprintf("[%s] %d", mark, i+1))
 	}
 	return s.paint(code, fmt.Sprintf("[%s] %g %%", mark, stepPercent(st, i, percent)))
 }

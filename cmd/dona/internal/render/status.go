@@ -46,6 +46,11 @@ func (s Style) Status(reply *donav1.StatusReply) []string {
 	if d := reply.GetDeployments(); len(d) > 0 {
 		section([]string{"deployment " + strings.TrimPrefix(DeploymentLine(c.GetService(), d[0]), Clean(c.GetService())+" ")})
 	}
+	if reply.GetTraffic().GetWorker() {
+		section(s.workers(reply))
+		section(s.Flags(c.GetFlags(), reply.GetExposures()))
+		return out
+	}
 	section(s.variants(reply))
 	section(s.endpoints(reply))
 	section(s.plaintextCallers(reply.GetConnections()))
@@ -343,7 +348,7 @@ func (s Style) Overview(replies []*donav1.ServiceSummary) []string {
 		if st := r.GetRollout(); st != nil {
 			rollout = fmt.Sprintf("%s %s", Clean(st.GetCanaryVariant()), State(st.GetState()))
 			if !Ended(st.GetState()) && st.GetState() != donav1.RolloutStatus_STATE_PENDING {
-				rollout += fmt.Sprintf(" at %g %%", stepPercent(st, int(st.GetStepIndex()), st.GetStepPercent()))
+				rollout += atShare(st)
 			}
 		}
 		t.add(Clean(r.GetService()), strconv.FormatUint(c.GetVersion(), 10), strconv.Itoa(int(c.GetEndpoints())),

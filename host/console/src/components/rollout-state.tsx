@@ -33,10 +33,11 @@ export function explanation(status: RolloutStatus) {
   const { state, canary_variant: canary, analysis = [], reason = "" } = status;
   const step = stepShare(status);
   const missing = analysis.filter((check) => check.verdict === "VERDICT_MISSING" && !check.advisory);
-  if (status.awaiting_approval) return `${canary} completed the ${step} step and needs approval to continue.`;
+  if (status.awaiting_approval)
+    return `${canary} completed ${status.worker ? "this" : `the ${step}`} step and needs approval to continue.`;
   if (state === "STATE_HOLDING" && missing.length && !status.alarm) {
     const causes = missing.map((check) => `the ${checkName(check)} check has no verdict (${check.detail})`);
-    return `${canary} is holding at ${step} because ${causes.join(" and ")}.`;
+    return `${canary} is holding${status.worker ? "" : ` at ${step}`} because ${causes.join(" and ")}.`;
   }
   return reason.startsWith(stateName(status).toLowerCase()) ? capitalize(reason) : `${stateName(status)}: ${reason}`;
 }

@@ -60,21 +60,23 @@ function Progress({ detail }: { detail: RolloutDetail }) {
                 <div class="bar">
                   <i style={{ width: `${100 * done}%` }} />
                 </div>
-                <b>{share(step.basis_points)}</b> <span>{text}</span>
+                <b>{status.worker ? index + 1 : share(step.basis_points)}</b> <span>{text}</span>
               </li>
             );
           })}
         </ol>
       </Card>
-      <Card title={detail.current ? "Traffic split" : "Weights at its end"}>
-        <div class="body">
-          {detail.current && !traffic ? (
-            <span class="muted">Unknown</span>
-          ) : (
-            <Split service={status.service} canary={status.canary_variant} traffic={traffic ?? { shares: atEnd }} />
-          )}
-        </div>
-      </Card>
+      {!status.worker && (
+        <Card title={detail.current ? "Traffic split" : "Weights at its end"}>
+          <div class="body">
+            {detail.current && !traffic ? (
+              <span class="muted">Unknown</span>
+            ) : (
+              <Split service={status.service} canary={status.canary_variant} traffic={traffic ?? { shares: atEnd }} />
+            )}
+          </div>
+        </Card>
+      )}
     </div>
   );
 }
@@ -178,7 +180,7 @@ const isTransition = (entry: AuditEntry) => entry.kind?.startsWith("rollout.");
 function Report({ detail, status }: { detail: RolloutDetail; status: RolloutStatus }) {
   // The time range spares the host from scanning the rest of the log. The margin covers clock skew.
   const margin = 60_000;
-  const after = detail.traffic_after_promotion;
+  const after = status.worker ? undefined : detail.traffic_after_promotion;
   const events = usePagedQuery(
     "ListAuditEntries",
     {
@@ -200,9 +202,9 @@ function Report({ detail, status }: { detail: RolloutDetail; status: RolloutStat
       <Progress detail={detail} />
       {after && <RolloutCharts detail={detail} />}
       {after && <AfterPromotion traffic={after} status={status} />}
-      {detail.comparison && <RolloutComparison comparison={detail.comparison} status={status} />}
+      {detail.comparison && !status.worker && <RolloutComparison comparison={detail.comparison} status={status} />}
       {detail.comparison && <SecondOpinions comparison={detail.comparison} />}
-      {!after && <RolloutCharts detail={detail} />}
+      {!after && !status.worker && <RolloutCharts detail={detail} />}
       <Checks status={status} promoted={Boolean(after)} />
       <Card title="Events">
         <Loaded query={events}>

@@ -95,7 +95,7 @@ export function Endpoints({ status }: { status: StatusReply }) {
           ["Variant", (e) => e.variant],
           ["Location", (e) => [e.region, e.zone].filter(Boolean).join(" / ")],
           ...when(status.connections, ["mTLS", (e) => e.address && (e.mtls ? "Yes" : "No")]),
-          ...when(hasWeights, ["Weight", (e) => count(e.lb_weight), "number"]),
+          ...when(hasWeights && !status.traffic?.worker, ["Weight", (e) => count(e.lb_weight), "number"]),
           [
             "Last probe",
             ({ health }) =>

@@ -141,6 +141,14 @@ function Panels({ service, status }: { service: string; status: StatusReply }) {
         <Explain service={service} />
       </>
     );
+  if (status.traffic?.worker)
+    return (
+      <>
+        <History service={service} latest={status.rollout} />
+        {endpoints}
+        <Flags service={service} status={status} />
+      </>
+    );
   const panels: [panel: ComponentChildren, hasContent: boolean][] = [
     [<History key="history" service={service} latest={status.rollout} />, Boolean(status.rollout)],
     [variants, variantNames(status).length > 0],
