@@ -69,7 +69,7 @@ var (
 var flagGroups = map[string][]helpGroup{
 	"dona run": {
 		{commonFlags, "variant health rehearse test mtls call region"},
-		{"Application", "address check-listener done-file"},
+		{"Application", "worker address check-listener done-file"},
 		{"Release", "rehearse-url explore explore-pages bake inspect"},
 		sidecarFlags, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags,
 	},

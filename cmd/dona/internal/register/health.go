@@ -118,6 +118,10 @@ func (s *supervisor) watchHealth(ctx context.Context, changes chan<- healthChang
 		case <-ctx.Done():
 		}
 	}
+	if s.Endpoint.Worker {
+		watchWorker(ctx, report)
+		return
+	}
 	if !s.awaitStartup(ctx, report) {
 		return
 	}

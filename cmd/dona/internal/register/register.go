@@ -86,6 +86,9 @@ type Config struct {
 	// Its context ends then, and the drain waits for it to return. Optional.
 	WhileRegistered func(context.Context, *dona.Registration)
 
+	// Turn is closed when a queue worker's command may start. If it is nil, that starts immediately.
+	Turn <-chan struct{}
+
 	// Relocate is polled for a new address of the application. Optional.
 	Relocate func(context.Context) (_ dona.OwnEndpoint, _ Health, moved bool)
 }
@@ -107,6 +110,7 @@ type supervisor struct {
 	starting     *dona.Registration // reports a slow start until then; nil otherwise
 	served       bool               // a host has accepted a registration
 	healthySince time.Time          // zero while the health check fails
+	childStopped bool
 
 	exposureChecked time.Time
 	port            closedPort
@@ -121,7 +125,7 @@ func Run(ctx context.Context, c Config) (err error) {
 	defer s.reopenPort()
 	if c.Command != nil {
 		// Otherwise a different application would be registered as this variant.
-		if c.Health.checkListening(ctx, c.appAddress()) == nil {
+		if !c.Endpoint.Worker && c.Health.checkListening(ctx, c.appAddress()) == nil {
 			return fmt.Errorf("%s is already in use: its health check passes before the command has started", c.appAddress())
 		}
 		if inspect := c.Endpoint.Inspect; inspect != nil && *inspect {
@@ -130,8 +134,13 @@ func Run(ctx context.Context, c Config) (err error) {
 			}
 			defer s.output.close(c.StopTimeout)
 		}
+		if start, err := s.awaitTurn(ctx); !start {
+			s.deregister(context.WithoutCancel(ctx), s.registration)
+			return err
+		}
 		if s.child, err = childproc.Start(c.Command, c.Log); err != nil {
 			err = fmt.Errorf("start the command: %w", err)
+			s.deregister(context.WithoutCancel(ctx), s.registration)
 			if c.CrashTimeout > 0 {
 				ReportUnstartable(ctx, c, err)
 			}
@@ -151,6 +160,8 @@ func Run(ctx context.Context, c Config) (err error) {
 	}
 	if crashed {
 		err = s.reportCrash(ctx)
+	} else if c.Endpoint.Worker {
+		s.stopWorker()
 	} else if err == nil {
 		mayHaveCallers := s.drain(context.WithoutCancel(ctx))
 		if mayHaveCallers && s.Withdraw != nil {
@@ -423,6 +434,10 @@ func (s *supervisor) terminate() (abandon func()) {
 // stopChild waits for the whole process group, because a wrapper script can exit
 // while the server that it started is still shutting down.
 func (s *supervisor) stopChild() {
+	if s.childStopped {
+		return
+	}
+	s.childStopped = true
 	defer s.child.Close()
 	if s.child.Gone() {
 		return

@@ -145,7 +145,7 @@ func (o *options) complete(service string) error {
 		err  error
 	}{
 		{"variant", limits.Name(e.Variant)},
-		{"address", limits.Address(e.Address)},
+		{"address", o.checkAddress()},
 		{"id", limits.ID(e.ID)},
 		{"region", limits.OptionalName(e.Region)},
 		{"zone", limits.OptionalName(e.Zone)},

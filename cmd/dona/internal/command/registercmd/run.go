@@ -47,12 +47,14 @@ retired, and 6 if it was rolled back. It does not restart the command.
 With --mtls, dona accepts mTLS for the command, which should listen on 127.0.0.1.
 If it listens on all addresses, dona closes its port with nftables, or stops it.
 With --call, the command reaches another service through a local port.
+With --worker, the command has no port, and starts when its version may take jobs.
 
 $DONA_RUN_FLAGS has the flags that apply unless the command line sets them.`,
 		Example: `  dona run web --variant v2 --health / --rehearse -- python3 -m http.server -b 127.0.0.1 {port} &
   dona rollout watch web --variant v2
   dona run web --variant v3 --test 'BASE_URL={url} pytest --junitxml={report}' -- ./server
-  dona run pay --variant v1 --mtls --call ledger --call tcp:db -- node pay.js`,
+  dona run pay --variant v1 --mtls --call ledger --call tcp:db -- node pay.js
+  dona run mailer --variant v2 --worker --call tcp:queue -- python3 mailer.py`,
 		Args: serviceAndCommand,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := o.applyDefaults(cmd.Flags(), a.Getenv(envflags.Run)); err != nil {
@@ -60,6 +62,9 @@ $DONA_RUN_FLAGS has the flags that apply unless the command line sets them.`,
 			}
 			if o.Endpoint.Variant == "" || len(args) < 2 {
 				return cliapp.Usagef("--variant and a command are required; see dona run --help")
+			}
+			if o.Endpoint.Worker {
+				return o.runWorker(cmd.Context(), a, cmd.Flags(), args[0], args[1:])
 			}
 			if o.Endpoint.TCP && o.Endpoint.Rehearse {
 				return cliapp.Usagef("--rehearse cannot be combined with --tcp, because a TCP service has no rollouts")
@@ -114,6 +119,7 @@ $DONA_RUN_FLAGS has the flags that apply unless the command line sets them.`,
 	o.addFlags(cmd.Flags(), "HOST, HOST:PORT or :PORT that clients connect to (default: the address that reaches the hosts, and a free port)")
 	o.addSidecarFlags(cmd.Flags(), "with --mtls, the HOST:PORT on which the command listens (default: a free port on 127.0.0.1)")
 	cmd.Flags().BoolVar(&checkListener, "check-listener", true, "if dona chose the port, register it only if the command's own processes listen on it")
+	cmd.Flags().BoolVar(&o.Endpoint.Worker, "worker", false, "the command has no port, as a queue worker; it is healthy while it runs, --inspect is on, and --stop-timeout is 2m")
 	o.addRehearsalFlags(cmd.Flags())
 	o.tests.addFlag(cmd.Flags())
 	cliapp.OptionalBool(cmd.Flags(), &o.Endpoint.Inspect, "inspect", "count the uncaught errors in the command's output, and set inspect for the service, so that Dodona also compares the JSON fields of responses")
@@ -161,11 +167,15 @@ func (o *options) run(ctx context.Context, a *cliapp.App) error {
 			w.Log.Warn("cannot create --done-file", "error", err)
 		}
 	}
+	observe := func(v *donav1.VariantStatus) { o.tests.observe(w.Log, v) }
+	if o.Endpoint.Worker {
+		observe = o.takeTurn(ctx, a, w, done)
+	}
 	if !o.Endpoint.TCP { // only an operator stops a database
 		defer background(ctx, func(ctx context.Context) {
 			logProgress := progress(w.Log, o.Endpoint.Rehearse, done)
 			followVariant(ctx, a, w, o.Endpoint, func(v *donav1.VariantStatus) bool {
-				o.tests.observe(w.Log, v)
+				observe(v)
 				return logProgress(v)
 			})
 		})()
