@@ -126,7 +126,8 @@ func (p *Plane) omitUnfit(tx store.ReadTx, s *Snapshot, r *donav1.LastResort) er
 	var unfit []string
 	for _, variant := range r.Variants {
 		hasTests := slices.ContainsFunc(s.stored, func(e *item[*donav1.Endpoint]) bool { return e.hasTests && e.message.Variant == variant })
-		isNew, gated := !slices.Contains(trusted, variant), needsApproval || hasTests
+		awaitsTests := hasTests && !slices.Contains(unorderedVariants(history), variant)
+		isNew, gated := !slices.Contains(trusted, variant), needsApproval || awaitsTests
 		held := isNew && (mayRecover || gated)
 		if held || slices.Contains(retired, variant) {
 			unfit = append(unfit, variant)

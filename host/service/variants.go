@@ -84,6 +84,7 @@ func sameRouting(a, b *statev1.VariantHistory) bool {
 	sameProxies := func(a, b *donav1.SyncVariantsRequest) bool { return a.JoinedProxies == b.JoinedProxies }
 	sameVariants := slices.Equal(retiredVariants(a), retiredVariants(b)) && maps.EqualFunc(a.Updates, b.Updates, sameProxies)
 	sameVariants = sameVariants && slices.Equal(trustedVariants(a), trustedVariants(b))
+	sameVariants = sameVariants && slices.Equal(unorderedVariants(a), unorderedVariants(b))
 	sameTests := proto.Equal(a.Suspicions.GetWatch(), b.Suspicions.GetWatch())
 	sameSettings := records.SameBakeRouting(a.Bake, b.Bake) && a.RegisteredInspect == b.RegisteredInspect
 	return sameVariants && sameTests && sameSettings
@@ -110,6 +111,16 @@ func retiredVariants(history *statev1.VariantHistory) (variants []string) {
 func trustedVariants(history *statev1.VariantHistory) (variants []string) {
 	for _, v := range history.Variants {
 		if v.Outcome == donav1.VariantStatus_OUTCOME_PROMOTED || v.Rolling || v.Reconnected {
+			variants = append(variants, v.Variant)
+		}
+	}
+	return variants
+}
+
+// unorderedVariants lists those that may have had all traffic before the store was restored.
+func unorderedVariants(history *statev1.VariantHistory) (variants []string) {
+	for _, v := range history.Variants {
+		if v.Unordered {
 			variants = append(variants, v.Variant)
 		}
 	}

@@ -48,7 +48,7 @@ func (m *Manager) Reconcile(tx store.Tx, service string, durability store.Durabi
 		case l.quarantined(v.Variant) != nil, v.Stage == waiting && !l.template.GetAuto():
 			l.keep(v.Variant)
 		case v.Stage == waiting && !v.Rolling && !l.restore.Since.IsZero():
-			v.Unordered = v.Reconnected || units.FromMS(v.SeenMs).Before(l.restore.Since.Add(reconnectTime))
+			v.Unordered = v.Unordered || l.mayHaveServed(v)
 		}
 	}
 	if err := m.retireDue(tx, l, durability); err != nil {
@@ -62,6 +62,17 @@ func (m *Manager) Reconcile(tx store.Tx, service string, durability store.Durabi
 		seenMS = v.SeenMs
 	}
 	return next, seenMS, m.saveHistory(tx, service, l.history, baked)
+}
+
+// mayHaveServed reports whether a waiting variant may have been released after the restored backup was made.
+func (l *lineup) mayHaveServed(v *statev1.VariantRecord) bool {
+	returnedSoon := units.FromMS(v.SeenMs).Before(l.restore.Since.Add(reconnectTime))
+	replacesStable := l.unconfirmed() && l.stableDown()
+	return v.Reconnected || returnedSoon || replacesStable
+}
+
+func (l *lineup) stableDown() bool {
+	return slices.ContainsFunc(l.serving, func(variant string) bool { return l.eligible[variant] == 0 })
 }
 
 // newestWaiting skips variants whose endpoints have all shut down normally, unless a controller
@@ -105,13 +116,12 @@ func (l *lineup) restoreBlocker(newest *statev1.VariantRecord) string {
 			predates = predates || v.Reconnected || units.FromMS(v.SeenMs).Before(l.restore.Since)
 		}
 	}
-	stableDown := slices.ContainsFunc(l.serving, func(variant string) bool { return l.eligible[variant] == 0 })
 	switch {
 	case newest.Unordered && len(unordered) > 1:
 		return text.Line(fmt.Sprintf("the store was restored, so the order of %s is unknown; choose one with dona rollout weights %s VARIANT=100", strings.Join(unordered, ", "), l.service))
 	case l.restore.Held, l.restore.Unconfirmed && predates:
 		return lifecycle.AwaitsConfirmation
-	case l.unconfirmed() && !newest.Rolling && stableDown:
+	case l.unconfirmed() && !newest.Rolling && l.stableDown():
 		return lifecycle.AwaitsConfirmation
 	}
 	return ""
@@ -128,6 +138,13 @@ func (m *Manager) planAutomatic(tx store.ReadTx, l *lineup, v *statev1.VariantRe
 	}
 	if l.unconfirmed() && tx.Now().Sub(l.restore.Since) < catchUpTime {
 		return block("the store was just restored, and instances may still be reconnecting")
+	}
+	untestable, err := m.untestableAfterRestore(tx, l, v)
+	if err != nil {
+		return nil, err
+	}
+	if untestable {
+		return block("the store was restored, and its tests cannot run on %s; keep it with dona rollout weights %s %s=100", l.serving[0], l.service, v.Variant)
 	}
 	if m.CheckIdle != nil {
 		if err := m.CheckIdle(tx, l.service); refusal.Is(err, refusal.Precondition) {
@@ -179,6 +196,18 @@ func (m *Manager) planAutomatic(tx store.ReadTx, l *lineup, v *statev1.VariantRe
 		req.StableVariant = stable
 	}
 	return req, nil
+}
+
+// untestableAfterRestore reports whether a variant may have replaced the restored stable one, which is
+// not known to be alive. A rollout would keep it from serving until its tests had run on both.
+func (m *Manager) untestableAfterRestore(tx store.ReadTx, l *lineup, v *statev1.VariantRecord) (bool, error) {
+	if !v.Unordered || len(l.serving) != 1 {
+		return false, nil
+	}
+	stable := lifecycle.Variant{Name: l.serving[0], Heard: l.eligible[l.serving[0]]}
+	heardErr := m.countHeard(tx, l.service, &stable)
+	hasTests, err := m.HasTests(tx, l.service, v.Variant)
+	return hasTests && stable.Heard == 0, cmp.Or(heardErr, err)
 }
 
 // failedOverTo returns the standby that serves because the promoted variant cannot, or "".

@@ -51,6 +51,40 @@ func TestRestoredCanaryServesIfStableHasGone(t *testing.T) {
 	}
 }
 
+// The restored weights name a version that has gone, and the one that replaced it has its own tests.
+func TestVersionWithTestsServesAfterARestore(t *testing.T) {
+	for _, history := range []string{"reconnects", "restarts"} {
+		t.Run(history, func(t *testing.T) {
+			s := newSystem(t, "python3")
+			const server = " -- python3 -m http.server -b 127.0.0.1 {port}"
+			tested := "--variant v2 --test 'sleep 600; : {url} {report}' --address " + s.Address() + server
+			stable := s.start("run", "web", "--variant v1"+server)
+			systest.Until(s, "the first version has weight", func() bool { return len(s.status("web").GetConfig().GetWeights()) > 0 })
+			s.dona("flag set web dark --type bool --percent 100") // a durable write also stores the earlier ones
+			s.dona("store backup old.backup")
+			next := s.start("run", "web", tested)
+			systest.Until(s, "the rollout", func() bool { return s.status("web").GetRollout() != nil })
+			s.dona("rollout promote web --all")
+			stable.Stop(systest.Patience)
+			if history == "restarts" {
+				next.Stop(systest.Patience)
+			}
+			s.restoreAnew("rules.cache")
+			if history == "restarts" {
+				s.start("run", "web", tested)
+			}
+			_, web := s.caller("shop", "web", "")
+			s.awaitResponse("http://"+web, "200")
+			s.dona("store release")
+			s.UntilPrinted("keep it with dona rollout weights web v2=100", "dona status web")
+			s.awaitCallers("web", 1)
+			if got := get("http://" + web); !strings.HasPrefix(got, "200") {
+				t.Errorf("after the release, a request gets %q", got)
+			}
+		})
+	}
+}
+
 func TestRollbackAfterThePromotionSurvivesARestore(t *testing.T) {
 	s, _, canary := startRolledOut(t, " --standby 1h")
 	s.dona("rollout promote web --all")
