@@ -20,6 +20,7 @@ const acceptPause = 50 * time.Millisecond
 type Config struct {
 	DeadPeerTimeout time.Duration // 0 = DefaultDeadPeerTimeout
 	ShutdownTimeout time.Duration // for open connections
+	DeliveryTimeout time.Duration // after that, for a Caller's data that the endpoint does not have yet
 	Log             *slog.Logger
 }
 
@@ -42,8 +43,8 @@ func (a acceptor) warn(message string, args ...any) {
 // later, and serve then waits for it.
 func (a acceptor) serve(ctx context.Context, l net.Listener, handle func(context.Context, net.Conn)) {
 	defer context.AfterFunc(ctx, func() { _ = l.Close() })()
-	running, abort := context.WithCancel(context.WithoutCancel(ctx))
-	defer abort()
+	running, abort := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer abort(nil)
 	var handlers sync.WaitGroup
 	for {
 		conn, err := l.Accept()
@@ -57,7 +58,7 @@ func (a acceptor) serve(ctx context.Context, l net.Listener, handle func(context
 		}
 		handlers.Go(func() { handle(running, socket.Adopt(conn)) })
 	}
-	defer time.AfterFunc(a.ShutdownTimeout, abort).Stop()
+	defer time.AfterFunc(a.ShutdownTimeout, func() { abort(errShutdown) }).Stop()
 	handlers.Wait()
 }
 

@@ -108,6 +108,9 @@ func (c *Caller) callEndpoint(ctx context.Context, local plain, pick *client.Pic
 	call.Responded(true)
 	call.Established()
 	stop := context.AfterFunc(ctx, func() {
+		if errors.Is(context.Cause(ctx), errShutdown) {
+			awaitDelivery(remote, c.DeliveryTimeout)
+		}
 		local.reset()
 		remote.reset()
 	})
@@ -121,6 +124,9 @@ func (c *Caller) callEndpoint(ctx context.Context, local plain, pick *client.Pic
 	}
 	result, _ := call.End(ending, connected)
 	pick.Report(result)
+	if complete && errors.Is(context.Cause(ctx), errShutdown) {
+		return true, nil
+	}
 	return true, context.Cause(ctx)
 }
 

@@ -41,3 +41,14 @@ func control(socket syscall.Conn, set func(fd int) error) (setErr error) {
 	}
 	return setErr
 }
+
+// hasBacklog reports whether a connection is waiting to be accepted.
+func hasBacklog(l syscall.Conn) bool {
+	events := []unix.PollFd{{Events: unix.POLLIN}}
+	poll := func(fd int) error {
+		events[0].Fd = int32(fd)
+		_, err := unix.Poll(events, 0)
+		return err
+	}
+	return control(l, poll) != nil || events[0].Revents != 0 // if in doubt, Accept finds out
+}

@@ -2,8 +2,13 @@
 
 package localport
 
-import "net"
+import (
+	"net"
+	"syscall"
+)
 
 func holdFINs(*net.TCPListener) error { return nil }
 
 func admitFIN(*net.TCPConn) error { return nil }
+
+func hasBacklog(syscall.Conn) bool { return false }

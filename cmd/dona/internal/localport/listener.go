@@ -36,8 +36,6 @@ type listener struct {
 	warnings *rate.Limiter
 
 	accepted chan accepted
-	closed   chan struct{}
-	closing  sync.Once
 }
 
 type accepted struct {
@@ -52,10 +50,14 @@ func Listen(address string) (net.Listener, error) {
 	return config.Listen(context.Background(), "tcp", address)
 }
 
-// Guard returns a listener that accepts only the connections of these users. It returns a Unix
-// socket unchanged, because its file's permissions decide.
+// Guard returns a listener that accepts only the connections of these users. It admits everyone to a
+// Unix socket, because its file's permissions decide. After Close, Accept still returns the connections
+// that were already established, so call it until it fails.
 func (u *Users) Guard(l net.Listener, port Port) net.Listener {
 	tcp, isTCP := l.(*net.TCPListener)
+	if kernel, ok := l.(kernelListener); ok {
+		l = &backlogListener{kernelListener: kernel}
+	}
 	if !isTCP || u.everyone {
 		return l
 	}
@@ -64,7 +66,7 @@ func (u *Users) Guard(l net.Listener, port Port) net.Listener {
 	}
 	guarded := &listener{
 		Listener: l, Port: port, users: u, warnings: rate.NewLimiter(1, 10),
-		accepted: make(chan accepted), closed: make(chan struct{}),
+		accepted: make(chan accepted),
 	}
 	go guarded.run()
 	return guarded
@@ -72,18 +74,21 @@ func (u *Users) Guard(l net.Listener, port Port) net.Listener {
 
 // run leaves any search to the background, so that a stranger cannot delay the application.
 func (l *listener) run() {
+	defer close(l.accepted)
+	var deciding sync.WaitGroup
+	defer deciding.Wait()
 	for {
 		conn, err := l.Listener.Accept()
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
 		if err != nil {
-			l.deliver(accepted{err: err})
+			l.accepted <- accepted{err: err}
 			continue
 		}
 		owner, err := socket.PeerOwner(conn)
 		_ = admitFIN(conn.(*net.TCPConn))
-		go l.decide(conn, owner, err)
+		deciding.Go(func() { l.decide(conn, owner, err) })
 	}
 }
 
@@ -94,17 +99,7 @@ func (l *listener) decide(conn net.Conn, owner socket.Owner, lookupErr error) {
 	case !l.users.admits(owner.UID):
 		l.reject(conn, fmt.Sprintf("user %d is not root, and runs neither dona nor the application", owner.UID))
 	default:
-		l.deliver(accepted{conn: conn})
-	}
-}
-
-func (l *listener) deliver(next accepted) {
-	select {
-	case l.accepted <- next:
-	case <-l.closed:
-		if next.conn != nil {
-			_ = next.conn.Close()
-		}
+		l.accepted <- accepted{conn: conn}
 	}
 }
 
@@ -129,15 +124,9 @@ func (l *listener) reject(conn net.Conn, cause string) {
 }
 
 func (l *listener) Accept() (net.Conn, error) {
-	select {
-	case next := <-l.accepted:
-		return next.conn, next.err
-	case <-l.closed:
+	next, open := <-l.accepted
+	if !open {
 		return nil, net.ErrClosed
 	}
-}
-
-func (l *listener) Close() error {
-	l.closing.Do(func() { close(l.closed) })
-	return l.Listener.Close()
+	return next.conn, next.err
 }

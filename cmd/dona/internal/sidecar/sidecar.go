@@ -39,6 +39,7 @@ type Config struct {
 	HealthTarget string // the path and query of its health check; may be empty
 
 	DeadPeerTimeout time.Duration // for the TCP connections to and from other machines
+	DeliveryTimeout time.Duration // for data that a TCP service is slow to read when the ports close
 	ShutdownTimeout time.Duration // for the requests in flight on the mTLS port
 	Log             *slog.Logger
 }
@@ -58,7 +59,7 @@ func Open(c Config) (*Sidecar, error) {
 	s := &Sidecar{
 		config: c,
 		http:   proxy.PortConfig{Client: c.Client, ShutdownTimeout: flushTimeout, Log: c.Log},
-		tcp:    tunnel.Config{DeadPeerTimeout: c.DeadPeerTimeout, ShutdownTimeout: flushTimeout, Log: c.Log},
+		tcp:    tunnel.Config{DeadPeerTimeout: c.DeadPeerTimeout, ShutdownTimeout: flushTimeout, DeliveryTimeout: c.DeliveryTimeout, Log: c.Log},
 	}
 	if c.MTLS && slices.ContainsFunc(c.Calls, func(call Call) bool { return !call.TCP }) {
 		s.http.Units = proxy.NewUnits(os.Getenv)

@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp/workload"
 	"github.com/dodona-project/dodona/cmd/dona/internal/sidecar"
@@ -41,6 +44,9 @@ func awaitRoutes(ctx context.Context, a *cliapp.App, w *workload.Workload, calls
 	for len(routes) > 0 {
 		r := routes[0]
 		changed := r.service.Changed()
+		if err := checkIdentity(w); err != nil {
+			return err
+		}
 		final, err := r.check()
 		switch {
 		case err == nil:
@@ -65,6 +71,19 @@ func awaitRoutes(ctx context.Context, a *cliapp.App, w *workload.Workload, calls
 	return nil
 }
 
+// checkIdentity fails if the identity has expired, and a host has refused to renew it. The disk cache
+// would supply a route, but every handshake would fail. During an outage, servers may still accept it.
+func checkIdentity(w *workload.Workload) error {
+	if w.Identity == nil {
+		return nil
+	}
+	_, err := w.Identity.GetX509SVID()
+	if code := status.Code(err); code == codes.Unauthenticated || code == codes.PermissionDenied {
+		return cliapp.Failf(cliapp.CodeName(code), "%v; pass a new token with --token-file", err)
+	}
+	return nil
+}
+
 // A route is the way from a local port to a service.
 type route struct {
 	sidecar.Call
@@ -79,14 +98,14 @@ func (r route) check() (final bool, _ error) {
 		_, denied := errors.AsType[*decide.DeniedError](err)
 		return denied, err
 	}
-	status, isTCP := r.service.Status(), r.service.Settings().Connection.GetTcp()
+	watch, isTCP := r.service.Status(), r.service.Settings().Connection.GetTcp()
 	switch {
 	case isTCP && !r.TCP:
 		return true, fmt.Errorf("it is a TCP service; use tcp:%s", r.Service)
-	case trace.Version == 0 && !status.Stale:
+	case trace.Version == 0 && !watch.Stale:
 		return false, errUnknown
-	case trace.Result.Error != "" && status.Problem != nil:
-		return false, fmt.Errorf("%s; %w", trace.Result.Error, status.Problem)
+	case trace.Result.Error != "" && watch.Problem != nil:
+		return false, fmt.Errorf("%s; %w", trace.Result.Error, watch.Problem)
 	case trace.Result.Error != "":
 		return trace.Unplaced, errors.New(trace.Result.Error)
 	case r.TCP && !isTCP:
