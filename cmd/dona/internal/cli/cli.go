@@ -85,7 +85,7 @@ func run(ctx context.Context, a *cliapp.App, args []string) int {
 func rootCommand(a *cliapp.App, completing bool) *cobra.Command {
 	root := cliapp.Group("dona", "Dodona is a control plane that decides where each request goes, for services and for proxy pools",
 		attestcmd.Command(a), callcmd.Command(a), callercmd.Command(a), comparecmd.Command(a), plugincmd.Command(a), poolcmd.Command(a), proxycmd.Command(a), registercmd.Command(a),
-		registercmd.RunCommand(a), regioncmd.Command(a), setupcmd.Command(a), storecmd.Command(a), svidcmd.Command(a), uicmd.Command(a), xdscmd.Command(a), completionCommand(a), versionCommand(a))
+		registercmd.RunCommand(a), registercmd.PreStopCommand(), regioncmd.Command(a), setupcmd.Command(a), storecmd.Command(a), svidcmd.Command(a), uicmd.Command(a), xdscmd.Command(a), completionCommand(a), versionCommand(a))
 	root.AddCommand(slices.Concat(
 		applycmd.Commands(a, rolloutcmd.Watch), democmd.Commands(a), flagcmd.Commands(a), releasecmd.Commands(a),
 		rolloutcmd.Commands(a), servicecmd.Commands(a), tokencmd.Commands(a))...)

@@ -89,7 +89,7 @@ var withoutHost = map[string]int{
 	"ship": cliapp.ExitUsage, "exec": cliapp.ExitUsage, "plugin cluster keygen": cliapp.ExitOK, "plugin cluster install": cliapp.ExitUsage,
 	"plugin install": cliapp.ExitUsage, "plugin lock": cliapp.ExitUsage, "plugin verify": cliapp.ExitUsage,
 	"plugin new": cliapp.ExitUsage, "plugin test": cliapp.ExitUsage, "plugin remove": cliapp.ExitUsage, "plugin call": cliapp.ExitFailed,
-	"call": cliapp.ExitUsage, "compare": cliapp.ExitUsage, "setup": cliapp.ExitUsage, "proxy": cliapp.ExitUsage, "register": cliapp.ExitUsage, "run": cliapp.ExitUsage, "pool serve": cliapp.ExitOK, "pool check": cliapp.ExitUsage, "xds bootstrap": cliapp.ExitUsage,
+	"call": cliapp.ExitUsage, "pre-stop": cliapp.ExitUsage, "compare": cliapp.ExitUsage, "setup": cliapp.ExitUsage, "proxy": cliapp.ExitUsage, "register": cliapp.ExitUsage, "run": cliapp.ExitUsage, "pool serve": cliapp.ExitOK, "pool check": cliapp.ExitUsage, "xds bootstrap": cliapp.ExitUsage,
 }
 
 // TestEveryCommandAnswersInJSON: with --json each command has one JSON value on

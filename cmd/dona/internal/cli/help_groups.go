@@ -21,7 +21,7 @@ var commandGroups = map[string][]helpGroup{
 		{"Services", "service services register call policy ingress share xds"},
 		{"Feature flags", "segment bucket"},
 		{"Access", "token svid whoami"},
-		{"Operations", "store caller exec"},
+		{"Operations", "store caller exec pre-stop"},
 		{"Build records", "artifact release deploy"},
 		{"Other", "demo completion version help"},
 	},

@@ -306,6 +306,10 @@ func (o *options) supervise(ctx context.Context, w *workload.Workload, exitCode 
 		}
 		defer closePorts()
 	}
+	if c.Command == nil {
+		awaitStop := watchPreStop(stop)
+		defer awaitStop()
+	}
 	o.tests.attach(&c)
 	var exit *register.ExitError
 	switch err := register.Run(ctx, c); {

@@ -154,7 +154,7 @@ func (o *options) run(ctx context.Context, a *cliapp.App) error {
 	running, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	defer background(ctx, func(ctx context.Context) {
-		if err := checkHandshake(ctx, a, w); err != nil {
+		if err := w.CheckHandshake(ctx, a); err != nil {
 			stop(err)
 		}
 	})()

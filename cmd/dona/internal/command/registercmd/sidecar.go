@@ -43,10 +43,6 @@ func (o *options) addSidecarFlags(f *pflag.FlagSet, appAddressUsage string) {
 
 func (s *sidecarFlags) parse(hasCommand bool) error { return s.Parse("--call", hasCommand) }
 
-func checkHandshake(ctx context.Context, a *cliapp.App, w *workload.Workload) error {
-	return w.CheckHandshake(ctx, a)
-}
-
 // completeMTLS requires an --app-address of this machine. The last hop has no mTLS, and the
 // application must be where the endpoint's region says.
 func (o *options) completeMTLS() error {
