@@ -26,6 +26,7 @@ import (
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/service/denials"
 	"github.com/dodona-project/dodona/host/service/failover"
+	"github.com/dodona-project/dodona/host/service/people"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/snapshot/watchers"
@@ -158,6 +159,7 @@ func (h *Host) wire() error {
 		},
 	})
 	control.Denials = denials.New(st.Store, plane, control.Presence)
+	control.People = people.New(st.Store, st.Audit, h.log.Named("people"))
 	control.Reports.Observe = tracker.Observe
 	control.Reports.SetSummaryInterval(c.AuditSummaryInterval)
 	control.RecordLosses = st.Cluster.RecordLosses
@@ -204,6 +206,7 @@ func (h *Host) wire() error {
 		loop.New("watchers", roster.Run),
 		loop.New("presence", control.Presence.Run),
 		loop.New("denials", control.Denials.Run),
+		loop.New("people", control.People.Run),
 		loop.New("xds audit", func(ctx context.Context) error { return control.AuditXDSCallers(ctx, h.log.Named("xds")) }),
 	}, auditJobs.Loops(), servicejobs.Loops(servicejobs.Options{
 		Store: st.Store, Plane: plane, Sessions: p.sessions, Revocations: h.identity.Revocations(), TrustDomain: c.TrustDomain, Alarms: &h.alarms, Logger: h.log,

@@ -1,9 +1,7 @@
 package api
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"net"
 	"sync"
 	"time"
@@ -17,7 +15,6 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/cluster/rules"
 	"github.com/dodona-project/dodona/host/delivery"
-	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/plugins/evaluation"
 	"github.com/dodona-project/dodona/host/release/rollout"
@@ -25,6 +22,7 @@ import (
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/service/denials"
+	"github.com/dodona-project/dodona/host/service/people"
 	"github.com/dodona-project/dodona/host/service/reports"
 	"github.com/dodona-project/dodona/host/service/sharing"
 	"github.com/dodona-project/dodona/host/session"
@@ -32,6 +30,7 @@ import (
 	"github.com/dodona-project/dodona/host/snapshot/watchers"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/person"
 	"github.com/dodona-project/dodona/plugins"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -55,6 +54,8 @@ type ControlPlane struct {
 	Presence *callerledger.Tracker
 	// Denials finds the callers that get no endpoint. Optional.
 	Denials *denials.Monitor
+	// People audits the people that endpoints have admitted. Optional.
+	People *people.Recorder
 	// KeptRules returns this host's copy of a record with rules. Optional.
 	KeptRules func(key string) []*rules.Rule
 	// TempDir has the files of reports while they are downloaded. Empty = the system's directory.
@@ -118,7 +119,7 @@ func (s *ControlPlane) WatchConfig(req *donav1.WatchConfigRequest, stream donav1
 	if err != nil {
 		return err
 	}
-	caller := callerledger.Client{Origin: origin, Name: client, Service: cmp.Or(reporter(ctx).Service, req.CallerService)}
+	caller := callerledger.Client{Origin: origin, Name: client, Service: req.CallerService}
 	caller.Listener, caller.SendsAccount = reporter(ctx).Name(req.ListenerId), req.SendsAccount
 	caller.SilentSince = func() time.Time { return admission.SilentSince(stream.Context()) }
 	caller.WithoutMTLS = withoutMTLS
@@ -199,7 +200,7 @@ func checkWatch(req *donav1.WatchConfigRequest) error {
 		return refusal.Field("last_checksum", "must be empty or 32 bytes, got %d", n)
 	}
 	if req.CallerService != "" {
-		if err := refusal.Check("caller_service", limits.Service(req.CallerService)); err != nil {
+		if err := refusal.Check("caller_service", person.CheckOr(req.CallerService, limits.Service)); err != nil {
 			return err
 		}
 	}
@@ -207,18 +208,16 @@ func checkWatch(req *donav1.WatchConfigRequest) error {
 }
 
 // ReportStats counts a batch once and answers when its audits are durable. A workload
-// reports as a caller for its own service alone.
+// or person reports only their own calls.
 func (s *ControlPlane) ReportStats(ctx context.Context, batch *donav1.StatsBatch) (*donav1.ReportAck, error) {
 	if err := service.CheckBatch(batch); err != nil {
 		return nil, err
 	}
 	by := reporter(ctx)
 	for i, c := range batch.Calls {
-		if caller := c.GetCallerService(); caller == "" || caller == by.Service {
-			continue
-		}
-		if err := authz.FromContext(ctx).CheckName(identity.Service, fmt.Sprintf("calls[%d].caller_service", i), c.CallerService); err != nil {
-			return nil, err
+		named := c.GetCallerService()
+		if by.Service != "" && named != "" && named != by.Service {
+			return nil, refusal.New(refusal.Denied, "calls[%d].caller_service does not match the caller's identity", i)
 		}
 	}
 	if batch.CallerRegion != nil {
@@ -244,7 +243,7 @@ func (s *ControlPlane) ReportStats(ctx context.Context, batch *donav1.StatsBatch
 
 // reporter is the caller as one that watches and reports.
 func reporter(ctx context.Context) service.Reporter {
-	return service.Reporter{Actor: actor(ctx), Service: authz.FromContext(ctx).Service()}
+	return service.Reporter{Actor: actor(ctx), Service: authz.FromContext(ctx).Name()}
 }
 
 // SetFlag sets or deletes a flag.

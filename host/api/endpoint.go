@@ -17,6 +17,7 @@ import (
 	"github.com/dodona-project/dodona/host/api/authz"
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/service/people"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/internal/evidence/safepath"
 	"github.com/dodona-project/dodona/internal/spec/comparegate"
@@ -58,6 +59,7 @@ func (s *ControlPlane) RegisterEndpoint(stream donav1.ControlPlane_RegisterEndpo
 	if err != nil {
 		return err
 	}
+	s.notePeople(stream.Context(), first, first)
 	ack, reason, err := s.serveEndpoint(stream, first, lease)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(stream.Context()), endCap)
 	defer cancel()
@@ -140,11 +142,16 @@ func (s *ControlPlane) readHeartbeats(stream donav1.ControlPlane_RegisterEndpoin
 			return session.Refused, err
 		}
 		s.Denials.NoteCalls(first.Service, beat.DeniedCallers)
+		s.notePeople(stream.Context(), first, beat)
 		// After an error of the store the lease remains, and the next heartbeat may work.
 		if rejected, ok := errors.AsType[*refusal.Error](lease.Submit(stream.Context(), load(beat), beat)); ok {
 			return session.Refused, rejected
 		}
 	}
+}
+
+func (s *ControlPlane) notePeople(ctx context.Context, first, beat *donav1.EndpointHeartbeat) {
+	s.People.Note(people.Endpoint{Service: first.Service, ID: first.EndpointId, Actor: actor(ctx)}, beat.AdmittedPeople)
 }
 
 func load(b *donav1.EndpointHeartbeat) session.Report {

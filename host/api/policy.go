@@ -31,6 +31,7 @@ const (
 
 	Evaluator  = Role(authz.Evaluator)  // an OFREP client of named services
 	Controller = Role(authz.Controller) // syncs endpoints from another registry: controller/<name>
+	Person     = Role(authz.Person)     // calls the services that name them: person/<name>, and also admin/<name>
 )
 
 // Rule specifies the roles that may call an RPC, and the limits of their calls.
@@ -180,8 +181,8 @@ func allServices(also ...Role) Rule {
 // A test compares this table with the registered services.
 var Policy = map[string]Rule{
 	donav1.ControlPlane_RegisterEndpoint_FullMethodName: {Roles: workloads, Object: "service", MaxBytes: smallMessage, Rate: 500, Burst: 2000, Class: Vital},
-	donav1.ControlPlane_WatchConfig_FullMethodName:      {Roles: []Role{Workload, Admin}, Object: "caller_service", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
-	donav1.ControlPlane_ReportStats_FullMethodName:      {Roles: workloads, Object: "calls[].caller_service", MaxBytes: admission.LargestMessage, Rate: 2000, Burst: 4000, Class: Outcomes},
+	donav1.ControlPlane_WatchConfig_FullMethodName:      {Roles: []Role{Workload, Person, Admin}, Object: "caller_service", MaxBytes: smallMessage, Rate: 2000, Burst: 10_000},
+	donav1.ControlPlane_ReportStats_FullMethodName:      {Roles: []Role{Workload, Person}, Object: "calls[].caller_service", MaxBytes: admission.LargestMessage, Rate: 2000, Burst: 4000, Class: Outcomes},
 	donav1.ControlPlane_WatchIngress_FullMethodName:     {Roles: []Role{Workload, Admin}, Object: "caller_service", MaxBytes: smallMessage, Rate: 100, Burst: 400},
 	donav1.ControlPlane_GetDrainStatus_FullMethodName:   {Roles: []Role{Workload, Admin}, Object: "service", MaxBytes: smallMessage, Rate: 2000, Burst: 4000},
 
@@ -318,7 +319,7 @@ var Policy = map[string]Rule{
 
 	// All instances of a service share one identity. With one-hour SVIDs, 10,000 instances
 	// renew 5.6 times per second, and the burst allows for those that start together.
-	donav1.Identity_IssueSvid_FullMethodName: {Roles: []Role{Workload, Worker, Checker, Controller, Admin, Host}, Object: "service or path", MaxBytes: admission.IdentityMessage, Rate: 10, Burst: 600, Class: Control},
+	donav1.Identity_IssueSvid_FullMethodName: {Roles: []Role{Workload, Worker, Checker, Controller, Person, Admin, Host}, Object: "service or path", MaxBytes: admission.IdentityMessage, Rate: 10, Burst: 600, Class: Control},
 
 	grpc_health_v1.Health_Check_FullMethodName: liveness(),
 	grpc_health_v1.Health_Watch_FullMethodName: liveness(),

@@ -11,7 +11,6 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
 	"github.com/dodona-project/dodona/host/api/authz"
-	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/service/connections"
@@ -100,16 +99,14 @@ func (w *watches) list() map[string][]*watch {
 }
 
 // admitWatch lets a caller in that may watch the service. The context that it
-// returns ends when the caller loses that right; leave has to be called. A workload
-// watches on behalf of its own service; of anyone else, the request says on whose.
+// returns ends when the caller loses that right; leave has to be called. It sets
+// req.CallerService to the service or person on whose behalf the caller watches.
 func (s *ControlPlane) admitWatch(ctx context.Context, req *donav1.WatchConfigRequest) (_ context.Context, leave func(), err error) {
-	behalf := req.CallerService
-	if own := authz.FromContext(ctx).Service(); own != "" && behalf == "" {
-		behalf = own
-	}
-	if err := authz.FromContext(ctx).CheckName(identity.Service, "caller_service", behalf); err != nil {
+	behalf, err := authz.FromContext(ctx).CallsAs("caller_service", req.CallerService)
+	if err != nil {
 		return nil, nil, err
 	}
+	req.CallerService = behalf
 	ctx, end := context.WithCancelCause(ctx)
 	a := &watch{service: req.Service, caller: behalf, region: req.CallerRegion, end: end}
 	// Known before the look: a change after the look finds it.

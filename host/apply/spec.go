@@ -13,6 +13,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/routing/ingressrule"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/person"
 	"github.com/dodona-project/dodona/internal/spec/strict"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -155,10 +156,10 @@ func sharingCodec(s *donav1.SharedService) codec {
 		if name == "*" {
 			return nil
 		}
-		return limits.Service(name)
+		return person.CheckOr(name, limits.Service)
 	}
 	return object([]field{
-		{"consumers", set(&s.Consumers, limits.ConsumersPerService, checkConsumer).with(required), "Services that may discover and call this one, `*` for all, or `[]` for none."},
+		{"consumers", set(&s.Consumers, limits.ConsumersPerService, checkConsumer).with(required), "Services that may discover and call this one, `*` for all, or `[]` for none. Name a person as `person/NAME` or `admin/NAME`."},
 		{"allowed_regions", regions(&s.AllowedRegions).with(notNull), "The regions from which consumers may discover it. Default: any."},
 	})
 }

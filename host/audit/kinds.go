@@ -96,6 +96,7 @@ var kinds = func() map[string][]string {
 		"ingress.delete":        "host path_prefix allowed_regions",
 		"shared.set":            "consumers allowed_regions",
 		"shared.delete":         "consumers allowed_regions",
+		"person.access":         "person endpoint_id access_ms",
 		"svid.issue":            "spiffe_id serial not_after_ms via asked",
 		"svid.revoke":           "spiffe_id reason",
 		"svid.reinstate":        "spiffe_id",

@@ -69,7 +69,7 @@ func factName(key string) string { return cmp.Or(factNames[key], capitalize(asWo
 
 func factValue(key, value string) string {
 	switch key {
-	case "from_ms", "to_ms", "not_after_ms", "change_ms":
+	case "from_ms", "to_ms", "not_after_ms", "change_ms", "access_ms":
 		return instant(value)
 	case "reason", "note", "exit", "settings", "missing", "advisory", "name":
 		return value // free text

@@ -27,6 +27,7 @@ var titles = map[string]string{
 	"ingress.delete":        "Ingress rule deleted",
 	"ingress.set":           "Ingress rule changed",
 	"log.recovered":         "Log recovered",
+	"person.access":         "Access by a person",
 	"plaintext.set":         "Plaintext allowed or forbidden",
 	"plugin.crash":          "Plugin crashed",
 	"plugin.pin":            "Plugin pinned",
@@ -93,6 +94,7 @@ var titles = map[string]string{
 
 // factNames has the keys of a detail that are not clear as words.
 var factNames = map[string]string{
+	"access_ms":          "Accessed at",
 	"advisory":           "Advisory checks",
 	"artifact_id":        "Artifact",
 	"asked":              "Requested",

@@ -49,7 +49,8 @@ func (i *Issuer) RenewExpired(ctx context.Context, chain []*x509.Certificate, re
 	return i.renew(ctx, id, req, "grace")
 }
 
-// isOperator reports whether id manages the cluster, by its path or by a role mapping.
+// isOperator reports whether id is a person's or manages the cluster, by its path or by a role mapping.
 func (i *Issuer) isOperator(id ID) bool {
-	return id.Kind == Admin || id.Kind == Host || i.o.MappedToOperator != nil && i.o.MappedToOperator(id)
+	byPath := id.Kind == Admin || id.Kind == Person || id.Kind == Host
+	return byPath || i.o.MappedToOperator != nil && i.o.MappedToOperator(id)
 }

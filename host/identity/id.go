@@ -2,11 +2,13 @@ package identity
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/person"
 )
 
 // Kind is what an identity is for.
@@ -21,6 +23,7 @@ const (
 	Host    Kind = "host"    // host/<id>
 
 	Controller Kind = "controller" // controller/<name>
+	Person     Kind = "person"     // person/<name>
 
 	// Rehearsal is rehearsal/<service>. ParseID rejects it, so it has no role, token or renewal.
 	Rehearsal Kind = "rehearsal"
@@ -83,13 +86,13 @@ func parsePath(domain, path string) (ID, error) {
 	switch len(parts) {
 	case 2:
 		id.Kind, id.Name = Kind(parts[0]), parts[1]
-		known = id.Kind == Service || id.Kind == Admin || id.Kind == Host || id.Kind == Controller
+		known = slices.Contains([]Kind{Service, Admin, Host, Controller, Person}, id.Kind)
 	case 3:
 		id.Environment, id.Kind, id.Name = parts[0], Kind(parts[1]), parts[2]
 		known = id.Kind == Worker || id.Kind == Checker
 	}
 	if !known {
-		return ID{}, fmt.Errorf("must be svc/<service>, <environment>/worker/<id>, <environment>/checker/<id>, admin/<name>, controller/<name> or host/<id>, got %s", limits.QuoteOrEmpty(path))
+		return ID{}, fmt.Errorf("must be svc/<service>, <environment>/worker/<id>, <environment>/checker/<id>, admin/<name>, person/<name>, controller/<name> or host/<id>, got %s", limits.QuoteOrEmpty(path))
 	}
 	for _, part := range parts {
 		if spiffeid.ValidatePathSegment(part) != nil {
@@ -100,6 +103,9 @@ func parsePath(domain, path string) (ID, error) {
 		if err := limits.Service(id.Name); err != nil {
 			return ID{}, fmt.Errorf("has an invalid service name: %w", err)
 		}
+	}
+	if id.Kind == Person && !person.Is(path) {
+		return ID{}, fmt.Errorf("must have a name of at most 128 characters that begins with a letter or digit, got %s", limits.Quote(id.Name))
 	}
 	return id, nil
 }

@@ -298,7 +298,8 @@ type issuance struct {
 
 // lifetime never shortens an operator's validity, unless another CA granted it.
 func (i *Issuer) lifetime(req issuance, signer *CA, now time.Time) time.Duration {
-	if req.id.Kind != Admin || req.account != nil {
+	isPerson := req.id.Kind == Admin || req.id.Kind == Person
+	if !isPerson || req.account != nil {
 		return i.o.TTL
 	}
 	ttl := cmp.Or(i.o.OperatorTTL, i.o.TTL)

@@ -14,11 +14,12 @@ import (
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/corruption"
+	"github.com/dodona-project/dodona/internal/spec/person"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// Server-only flags go only to their service and to the consumers that its sharing rule names.
+// Server-only flags go only to their service and to the services that its sharing rule names.
 // Other watchers get a public view, which exists beside the snapshot and beside each of its other
 // views. The names are part of a version, so a change of the sharing rule has to make a new one.
 
@@ -62,7 +63,7 @@ func (s *Snapshot) ServerOnly(flag string) bool {
 
 // readsAllFlags reports whether the workloads of a service get the snapshot's private flags.
 func (s *Snapshot) readsAllFlags(caller string) bool {
-	named := caller != sharing.Everyone && slices.Contains(s.private.readers, caller)
+	named := caller != sharing.Everyone && !person.Is(caller) && slices.Contains(s.private.readers, caller)
 	return len(s.private.causes) == 0 || caller == s.Config.Service || named
 }
 

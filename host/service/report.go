@@ -45,7 +45,7 @@ func (r *Reports) SetSummaryInterval(interval time.Duration) { r.ingester.Summar
 // Reporter identifies the sender of a report.
 type Reporter struct {
 	Actor   string // its name in audit entries
-	Service string // its own service; empty = it may report about any service
+	Service string // its own service, or the person that it is; empty = it may report about any service
 }
 
 // Name qualifies a reporter ID, which is unique only within a service. An empty ID stays empty.

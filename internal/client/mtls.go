@@ -8,6 +8,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/client/mtls"
 	"github.com/dodona-project/dodona/internal/spec/name"
+	"github.com/dodona-project/dodona/internal/spec/person"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 )
@@ -37,6 +38,9 @@ func (o *Options) checkMTLS() error {
 func (c *Client) hasWorkloadIdentity() bool {
 	if c.opts.Identity == nil {
 		return false
+	}
+	if person.Is(c.opts.CallerService) { // the hosts check that name against the identity
+		return true
 	}
 	if known := c.isWorkload.Load(); known != nil {
 		return *known
@@ -96,7 +100,7 @@ func (s *Service) usesMTLS(e *decide.Endpoint, choice MTLSChoice) (bool, error) 
 	isTunnel := e.MTLS && rules.GetTcp() // such a port never accepts plaintext
 	required := choice.Always || rules.GetMtlsRequired() || isTunnel
 	if !required && !e.MTLS {
-		return false, nil
+		return false, s.checkPlaintextCaller()
 	}
 	obstacle := choice.Obstacle
 	if !choice.Always && !s.client.hasWorkloadIdentity() {
@@ -106,6 +110,14 @@ func (s *Service) usesMTLS(e *decide.Endpoint, choice MTLSChoice) (bool, error) 
 		return false, fmt.Errorf("%s requires mTLS, but %s", s.name, obstacle)
 	}
 	return obstacle == "", nil
+}
+
+// checkPlaintextCaller keeps a person from an endpoint that could neither identify nor report them.
+func (s *Service) checkPlaintextCaller() error {
+	if !person.Is(s.client.opts.CallerService) {
+		return nil
+	}
+	return fmt.Errorf("a person's access to %s cannot be audited, because its endpoint has no mTLS; start it with --mtls", s.name)
 }
 
 func (s *Service) connectionRules() *donav1.ConnectionRules {

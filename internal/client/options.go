@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/dodona-project/dodona/internal/spec/name"
+	"github.com/dodona-project/dodona/internal/spec/person"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 )
 
@@ -66,7 +67,7 @@ func (o *Options) normalize() error {
 		return fmt.Errorf("stream grace period must not be negative, got %v", o.StreamGrace)
 	}
 	if o.CallerService != "" {
-		if err := name.Service(o.CallerService); err != nil {
+		if err := person.CheckOr(o.CallerService, name.Service); err != nil {
 			return fmt.Errorf("caller service %w", err)
 		}
 	}

@@ -426,6 +426,7 @@ func (r *Registration) beat(sequence *uint64) *donav1.EndpointHeartbeat {
 	var plaintextCallers []string
 	var denied map[string]uint32
 	var applied *donav1.PrimaryAssignment
+	people := r.client.admittedPeople(*sequence == 1)
 	if e.MTLS {
 		plaintextCallers, denied = r.client.recentCallers()
 		applied = r.client.ownFence().Applied()
@@ -449,6 +450,7 @@ func (r *Registration) beat(sequence *uint64) *donav1.EndpointHeartbeat {
 		Mtls: e.MTLS, Tcp: e.TCP, Replica: e.Replica, FormerId: e.FormerID, ExposedAddress: e.ExposedAddress, PlaintextCallers: plaintextCallers, HasTests: e.HasTests,
 		Certificate:      r.certificateToSend(*sequence),
 		DeniedCallers:    denied,
+		AdmittedPeople:   people,
 		AppliedPrimaries: applied}
 }
 

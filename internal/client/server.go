@@ -69,6 +69,17 @@ func (c *Client) recentCallers() (plaintext []string, denied map[string]uint32) 
 	return gate.PlaintextCallers(), gate.DeniedCallers()
 }
 
+// admittedPeople returns the people that a heartbeat reports for the audit log.
+func (c *Client) admittedPeople(newStream bool) map[string]uint32 {
+	c.mu.Lock()
+	gate := c.gate
+	c.mu.Unlock()
+	if gate == nil {
+		return nil
+	}
+	return gate.AdmittedPeople(newStream)
+}
+
 type originKey struct{}
 
 type connContextFunc = func(context.Context, net.Conn) context.Context

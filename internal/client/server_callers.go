@@ -36,11 +36,22 @@ func (c *Client) openGate(tcp bool) (*mtls.Gate, error) {
 	if tcp {
 		c.fence = fence.New(gate.Service, c.opts.Log, c.beatAll)
 	}
-	gate.Contact = c.contact
+	gate.Contact, gate.Heartbeats = c.contact, heartbeats{c}
 	c.gate = gate
 	watcher := &callersWatcher{client: c, gate: gate, fence: c.fence}
 	c.work.Go(func() { watcher.run(c.ctx) })
 	return gate, nil
+}
+
+// heartbeats implements [mtls.Heartbeats].
+type heartbeats struct{ client *Client }
+
+func (h heartbeats) SendSoon() { h.client.beatAll() }
+
+func (h heartbeats) Running() bool {
+	h.client.mu.Lock()
+	defer h.client.mu.Unlock()
+	return len(h.client.registrations) > 0
 }
 
 // callersWatcher keeps a gate's list and its copy on disk up to date.

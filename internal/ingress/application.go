@@ -17,6 +17,7 @@ import (
 	"github.com/dodona-project/dodona/internal/client/mtls"
 	"github.com/dodona-project/dodona/internal/process/appdial"
 	"github.com/dodona-project/dodona/internal/protocol"
+	"github.com/dodona-project/dodona/internal/spec/person"
 )
 
 // CallerHeader tells an application which service has called it.
@@ -56,7 +57,7 @@ func (a *Application) Forward(w http.ResponseWriter, r *http.Request, from mtls.
 	}
 	defer closeBody(x.borrowBody())
 	x.url.Host = a.address
-	if from.Caller == "" {
+	if from.Caller == "" || person.Is(from.Caller) {
 		removeForwarding(x.header, isHealthCheck)
 	}
 	describeCaller(x.header, r.RemoteAddr, from)
@@ -92,7 +93,7 @@ func (a *Application) failed(w http.ResponseWriter, x *forwarding, err error) {
 	x.abortHandler()
 }
 
-// removeForwarding removes what only a caller with an identity may claim, because the application
+// removeForwarding removes what only a service with an identity may claim, because the application
 // trusts the address from which this process connects. A health check keeps its scheme, without which
 // an application may redirect it to HTTPS.
 func removeForwarding(header http.Header, isHealthCheck bool) {

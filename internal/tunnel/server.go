@@ -9,6 +9,7 @@ import (
 	"github.com/dodona-project/dodona/internal/client/mtls"
 	"github.com/dodona-project/dodona/internal/process/appdial"
 	"github.com/dodona-project/dodona/internal/socket"
+	"github.com/dodona-project/dodona/internal/spec/person"
 )
 
 // A Server connects the callers that its gate and its fence admit to an application. It never accepts plaintext.
@@ -89,6 +90,9 @@ func (s *Server) serveStream(ctx context.Context, caller *stream, origin mtls.Or
 		s.warn("cannot connect to the application", "error", err)
 		_ = caller.refuseWithoutApplication(admitted.Caller, err)
 		return false
+	}
+	if person.Is(admitted.Caller) { // the application's own log has the source
+		s.Log.Info("admitted a person", "caller", admitted.Caller, "address", origin.Address.String(), "source", conn.LocalAddr().String())
 	}
 	conn = socket.Adopt(conn)
 	defer func() { _ = conn.Close() }()

@@ -44,7 +44,8 @@ func (c *Client) Serve(server *http.Server, listener net.Listener, config Server
 	return c.impl().Serve(server, listener, mtls.ServerConfig(config))
 }
 
-// CallerFromContext returns the service that has made the request, as its certificate proves. It
+// CallerFromContext returns the service that has made the request, as its certificate proves. For
+// a person whom the sharing rule names, it returns that name, such as "person/alice". It
 // returns "" if the request was admitted by AllowPlaintext or HealthPaths alone, or if the server
 // is not one of [Client.Serve] or donagrpc.NewServer.
 func CallerFromContext(ctx context.Context) string { return mtls.CallerFromContext(ctx) }

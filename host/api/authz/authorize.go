@@ -29,7 +29,7 @@ func (c *Caller) CanSee(service string) bool {
 // is denied any request whose service is unknown here.
 func (c *Caller) Authorize(req any) error {
 	if c.Token && createsOperator(req) {
-		return refusal.New(refusal.Denied, "an API token cannot create operator or host credentials; use an admin certificate")
+		return refusal.New(refusal.Denied, "an API token cannot create operator or host credentials, or a person's; use an admin certificate")
 	}
 	if !c.HasRole(Deployer) {
 		return nil
@@ -41,6 +41,8 @@ func (c *Caller) Authorize(req any) error {
 	case *donav1.GetCallerRequest, *grpc_health_v1.HealthCheckRequest, *grpc_health_v1.HealthListRequest:
 		return nil
 	case *donav1.ApplyRequest, *donav1.EvaluateChecksRequest: // the handler authorizes each service and each change
+		return nil
+	case *donav1.WatchConfigRequest, *donav1.StatsBatch: // only as a person, so the sharing rule decides
 		return nil
 	case *donav1.SetServicePolicyRequest:
 		if err := denyAdminSettings(r); err != nil {
@@ -70,7 +72,7 @@ func createsOperator(req any) bool {
 		return true
 	case *donav1.CreateTokenRequest:
 		id, err := identity.ParsePath("", r.Path)
-		return err == nil && (id.Kind == identity.Admin || id.Kind == identity.Host)
+		return err == nil && slices.Contains([]identity.Kind{identity.Admin, identity.Person, identity.Host}, id.Kind)
 	}
 	return false
 }

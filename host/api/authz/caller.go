@@ -4,6 +4,7 @@
 package authz
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/identity/access"
 	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/internal/spec/person"
 )
 
 // Role is granted by a caller's credential. Package api documents each one.
@@ -26,6 +28,7 @@ const (
 	Checker    Role = "checker"
 	Host       Role = "host"
 	Controller Role = "controller"
+	Person     Role = "person" // also implied for every caller that has a Person
 	Admin      Role = access.Admin
 	Viewer     Role = access.Viewer
 	Deployer   Role = access.Deployer
@@ -39,6 +42,7 @@ type Caller struct {
 	Roles []Role
 	ID    identity.ID // without a Kind, the caller may act on behalf of any identity
 
+	Person string            // its name in sharing rules, if its certificate is a person's
 	Leaf   *x509.Certificate // nil without a client certificate
 	Scope  access.Scope      // the services of a deployer or evaluator
 	Mapped bool              // the role and ID come from identity.roles_file
@@ -55,12 +59,12 @@ const (
 // roleOf maps each kind of identity to its role.
 var roleOf = map[identity.Kind]Role{
 	identity.Service: Workload, identity.Worker: Worker, identity.Checker: Checker, identity.Admin: Admin, identity.Host: Host,
-	identity.Controller: Controller,
+	identity.Controller: Controller, identity.Person: Person,
 }
 
 // NewCaller returns the caller that has one of Dodona's own ID paths.
 func NewCaller(id identity.ID) *Caller {
-	return &Caller{Actor: id.String(), ID: id, Roles: []Role{roleOf[id.Kind]}}
+	return &Caller{Actor: id.String(), ID: id, Roles: []Role{roleOf[id.Kind]}, Person: person.OfPath(id.Path())}
 }
 
 // Resolve returns the caller with a verified SPIFFE ID, or an error if the ID has no role.
@@ -73,7 +77,11 @@ func Resolve(peer spiffeid.ID, domain spiffeid.TrustDomain, roles *access.Mappin
 		return nil, err
 	}
 	if grant != nil {
-		return &Caller{Actor: peer.String(), Roles: []Role{Role(grant.Role)}, ID: grant.ID, Scope: grant.Scope, Mapped: true}, nil
+		c := &Caller{Actor: peer.String(), Roles: []Role{Role(grant.Role)}, ID: grant.ID, Scope: grant.Scope, Mapped: true}
+		if grant.ID.Kind == "" {
+			c.Person = person.OfPath(peer.Path())
+		}
+		return c, nil
 	}
 	id, err := identity.ParseID(peer.String())
 	if err != nil {
@@ -84,7 +92,8 @@ func Resolve(peer spiffeid.ID, domain spiffeid.TrustDomain, roles *access.Mappin
 
 // HasRole reports whether the caller has one of the roles.
 func (c *Caller) HasRole(roles ...Role) bool {
-	return slices.Contains(roles, Anyone) || slices.ContainsFunc(c.Roles, func(r Role) bool { return slices.Contains(roles, r) })
+	implied := slices.Contains(roles, Anyone) || c.Person != "" && slices.Contains(roles, Person)
+	return implied || slices.ContainsFunc(c.Roles, func(r Role) bool { return slices.Contains(roles, r) })
 }
 
 // Service returns the service of a workload identity, or "" for any other caller.
@@ -93,6 +102,22 @@ func (c *Caller) Service() string {
 		return c.ID.Name
 	}
 	return ""
+}
+
+// Name returns the service or person that the caller is, or "" for any other caller.
+func (c *Caller) Name() string { return cmp.Or(c.Service(), c.Person) }
+
+// CallsAs returns the service or person on whose behalf the caller watches, given the one that a
+// request field names. An admin may name any service or none, but no other person.
+func (c *Caller) CallsAs(field, named string) (string, error) {
+	mayChoose := c.HasRole(Admin) && (c.Leaf == nil || !person.Is(named))
+	switch {
+	case mayChoose:
+		return named, nil
+	case named != "" && named != c.Name():
+		return "", refusal.New(refusal.Denied, "%s does not match the caller's identity", field)
+	}
+	return c.Name(), nil
 }
 
 // SPIFFEID is empty for a caller without a client certificate.

@@ -76,7 +76,7 @@ func readRule(item strict.Value, trustDomain string) (r rule) {
 				if identity.IsRehearsal(sample) {
 					return fmt.Errorf("is the path of a rehearsal, which cannot have a role, got %s", limits.Quote(id))
 				}
-				if _, err := identity.ParseID(sample.String()); err == nil && strings.Contains(id, "*") {
+				if hasFixedRole(sample) && strings.Contains(id, "*") {
 					return fmt.Errorf("is a pattern for Dodona's own ID paths, which must be listed individually, got %s", limits.Quote(id))
 				}
 				return nil
@@ -123,7 +123,7 @@ func (m *Mapping) Lookup(peer spiffeid.ID) (*Grant, error) {
 	if r, ok := m.exact[peer.String()]; ok {
 		return r.grant(peer)
 	}
-	if _, err := identity.ParseID(peer.String()); err == nil {
+	if hasFixedRole(peer) {
 		return nil, nil
 	}
 	for _, r := range m.patterns {
@@ -132,6 +132,13 @@ func (m *Mapping) Lookup(peer spiffeid.ID) (*Grant, error) {
 		}
 	}
 	return nil, nil
+}
+
+// hasFixedRole reports whether an ID has one of Dodona's own paths, which no pattern matches. The
+// exception is person/<name>, which manages nothing unless it is mapped.
+func hasFixedRole(peer spiffeid.ID) bool {
+	id, err := identity.ParseID(peer.String())
+	return err == nil && id.Kind != identity.Person
 }
 
 func (r rule) grant(peer spiffeid.ID) (g *Grant, err error) {

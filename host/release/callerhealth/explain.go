@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spec/person"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -262,6 +263,9 @@ func (d diagnosis) explainCallers(weightsVersion uint64) {
 	reporters := d.status.Policy.GetReporters()
 	for _, c := range d.Callers {
 		c.Outdated = c.ConfigVersion != 0 && c.ConfigVersion < weightsVersion && age(c.LastReportUnix) > outdatedAfter
+		if person.Is(c.Service) { // always ignored, and no cause of a problem
+			continue
+		}
 		c.Ignored = c.Ignored && len(reporters) > 0 && !slices.Contains(reporters, c.Service)
 		if c.Ignored && len(d.status.Stats) == 0 {
 			d.addCause("the reports of %s are ignored, because the policy's reporters are %s; change them with dona policy set %s --reporter",

@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/protocol/residency"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/person"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -60,7 +61,7 @@ func checkForget(req *donav1.ForgetCallersRequest) error {
 		return refusal.Field("ids", "has %d entries: the limit is %d", len(req.Ids), maxPageSize)
 	}
 	if req.Caller != "" {
-		if err := refusal.Check("caller", limits.Service(req.Caller)); err != nil {
+		if err := refusal.Check("caller", person.CheckOr(req.Caller, limits.Service)); err != nil {
 			return err
 		}
 	}

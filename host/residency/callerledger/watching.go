@@ -5,11 +5,12 @@ import (
 	"slices"
 
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spec/person"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// ListWithoutMTLS describes the connected callers of a service that cannot use mTLS, sorted. It reads
-// the record of every connected client.
+// ListWithoutMTLS describes the connected callers of a service that cannot use mTLS, sorted. It omits
+// people, who must not hold a rollout. It reads the record of every connected client.
 func ListWithoutMTLS(tx store.ReadTx, service string) (callers []string, err error) {
 	entries, err := tx.Scan(connectedIndex, 0, 0, 0)
 	if err != nil {
@@ -24,7 +25,7 @@ func ListWithoutMTLS(tx store.ReadTx, service string) (callers []string, err err
 		if err != nil {
 			return nil, err
 		}
-		if slices.ContainsFunc(record.GetSessions(), lacks) {
+		if slices.ContainsFunc(record.GetSessions(), lacks) && !person.Is(record.Service) {
 			callers = append(callers, cmp.Or(record.Service, "a caller")+" at "+cmp.Or(record.Address, "an unknown address"))
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/person"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -47,7 +48,7 @@ type attempts struct {
 }
 
 func (a *attempts) add(g group, reporter string, ip netip.Addr, at time.Time) {
-	if limits.Service(g.caller) != nil { // the name becomes part of a command, and xDS allows any text
+	if person.CheckOr(g.caller, limits.Service) != nil { // the name becomes part of a command, and xDS allows any text
 		g.caller = ""
 	}
 	a.mu.Lock()
@@ -92,8 +93,9 @@ func (a *attempts) list() (all []*statev1.DeniedCaller) {
 		if _, isTrying := a.periods[trying]; g.isRoute && isTrying {
 			continue
 		}
-		// An endpoint watches its own service while it drains, which is not a call.
-		lasting := p.last.Sub(p.first) >= lastingAfter && g.caller != g.service && !g.isRoute
+		// An endpoint watches its own service while it drains, which is not a call. A person sees the error.
+		isOutage := g.caller != g.service && !g.isRoute && !person.Is(g.caller)
+		lasting := p.last.Sub(p.first) >= lastingAfter && isOutage
 		d := &statev1.DeniedCaller{Service: g.service, Caller: g.caller, Cause: g.cause, Region: g.region, Lasting: lasting}
 		if p.ip.IsValid() {
 			d.Address = p.ip.String()

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/release/callerhealth"
+	"github.com/dodona-project/dodona/internal/spec/person"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -23,18 +24,20 @@ func attributed(calls []*donav1.CallOutcome, by Reporter) []*donav1.CallOutcome 
 	return named
 }
 
-// countsCaller reports whether a caller's reports count toward the service's statistics.
+// countsCaller reports whether a caller's reports count toward the service's statistics. A
+// person's never do, because their requests say nothing about a release.
 func (s *reportedService) countsCaller(caller string) bool {
 	reporters := s.Policy.GetReporters()
-	return len(reporters) == 0 || slices.Contains(reporters, caller)
+	return len(reporters) == 0 && !person.Is(caller) || slices.Contains(reporters, caller)
 }
 
-// countedCalls omits the calls of callers that the policy does not list as reporters.
+// countedCalls omits the calls of people, and of callers that the policy does not list as reporters.
 func (s *reportedService) countedCalls(calls []*donav1.CallOutcome) []*donav1.CallOutcome {
-	if len(s.Policy.GetReporters()) == 0 {
+	ignored := func(c *donav1.CallOutcome) bool { return !s.countsCaller(c.CallerService) }
+	if !slices.ContainsFunc(calls, ignored) {
 		return calls
 	}
-	return slices.DeleteFunc(slices.Clone(calls), func(c *donav1.CallOutcome) bool { return !s.countsCaller(c.CallerService) })
+	return slices.DeleteFunc(slices.Clone(calls), ignored)
 }
 
 // unattended reports whether this host could not roll back the service's canary.

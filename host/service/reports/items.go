@@ -12,6 +12,7 @@ import (
 	"github.com/dodona-project/dodona/internal/evidence/comparison"
 	"github.com/dodona-project/dodona/internal/spec/flagrule"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/person"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -191,7 +192,7 @@ const maxRouteLen = 256
 
 func validCall(c *donav1.CallOutcome) bool {
 	return c != nil && (c.EndpointId == "" || limits.ID(c.EndpointId) == nil) &&
-		(c.CallerService == "" || limits.Service(c.CallerService) == nil) &&
+		(c.CallerService == "" || person.CheckOr(c.CallerService, limits.Service) == nil) &&
 		limits.Text(c.Code, limits.CodeLen) == nil && limits.Text(c.Route, maxRouteLen) == nil &&
 		limits.Text(c.Sample.GetRoute(), classify.MaxRouteLen) == nil && c.Sample.GetBasisPoints() <= comparison.FullShare &&
 		c.LatencyUs <= limits.LatencyUs && uint64(c.Count) <= limits.CountPerItem && validLatencies(c)
@@ -202,7 +203,7 @@ func validOpen(c *donav1.OpenCalls) bool {
 		return false
 	}
 	validEndpoint := c.EndpointId == "" || limits.ID(c.EndpointId) == nil
-	validCaller := c.CallerService == "" || limits.Service(c.CallerService) == nil
+	validCaller := c.CallerService == "" || person.CheckOr(c.CallerService, limits.Service) == nil
 	return validEndpoint && validCaller && limits.OptionalName(c.Variant) == nil
 }
 

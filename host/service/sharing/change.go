@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/dodona-project/dodona/host/internal/refusal"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/person"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -19,7 +21,7 @@ func CheckConsumers(field string, consumers []string) error {
 	}
 	for i, c := range consumers {
 		at := fmt.Sprintf("%s[%d]", field, i)
-		if err := refusal.Check(at, limits.Service(c)); err != nil && c != Everyone {
+		if err := refusal.Check(at, person.CheckOr(c, limits.Service)); err != nil && c != Everyone {
 			return err
 		}
 		if slices.Contains(consumers[:i], c) {
@@ -49,6 +51,11 @@ func CheckChange(req *donav1.ChangeConsumersRequest) error {
 // Changed returns the record after a valid request. inUse says that the service may have callers,
 // which a first rule would cut off.
 func (a Access) Changed(req *donav1.ChangeConsumersRequest, inUse bool) (*statev1.SharedState, error) {
+	addsOnlyPeople := len(req.Remove) == 0 && !slices.ContainsFunc(req.Add, func(c string) bool { return !person.Is(c) })
+	if a.Rule == nil && inUse && addsOnlyPeople {
+		return nil, refusal.New(refusal.Precondition,
+			"%s has no sharing rule, so every service may call it; to keep that and admit a person, run dona share set %[1]s --consumer '*,%[2]s'", a.Service, strings.Join(req.Add, ","))
+	}
 	if a.Rule == nil && (inUse || len(req.Remove) > 0) {
 		return nil, refusal.New(refusal.Precondition,
 			"%s has no sharing rule, so every service may call it; to admit only some, list all of them with dona share set %[1]s --consumer A,B", a.Service)
@@ -80,7 +87,7 @@ func (a Access) checkRemoval(consumer string, staysOpen bool) error {
 	switch {
 	case a.isMember(consumer):
 		return refusal.New(refusal.Precondition, "%s is a TCP service, which always admits its own endpoints", a.Service)
-	case staysOpen:
+	case staysOpen && !person.Is(consumer):
 		return refusal.New(refusal.Precondition,
 			"%s is shared with '*', which would still admit %s; add the callers that it needs, and then run dona share remove %[1]s --consumer '*'", a.Service, consumer)
 	case !slices.Contains(a.Rule.Consumers, consumer):

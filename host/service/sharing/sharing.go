@@ -1,4 +1,4 @@
-// Package sharing stores which workloads may watch and call a service. Package service changes the
+// Package sharing stores which workloads and people may watch and call a service. Package service changes the
 // rules, and package api enforces them and sends them to the servers.
 package sharing
 
@@ -12,6 +12,7 @@ import (
 	"github.com/dodona-project/dodona/host/release/records"
 	"github.com/dodona-project/dodona/host/service/internal/stored"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/spec/person"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -19,7 +20,7 @@ import (
 const (
 	// Prefix is the store prefix below which a change may move who watches.
 	Prefix = "shared/"
-	// Everyone stands for every workload of the trust domain.
+	// Everyone stands for every workload of the trust domain, and for no person.
 	Everyone = "*"
 )
 
@@ -107,6 +108,9 @@ func (a Access) isMember(caller string) bool { return a.TCP && caller == a.Servi
 
 // Admits reports whether the service is shared with a caller, wherever that is. caller may be empty.
 func (a Access) Admits(caller string) bool {
+	if person.Is(caller) {
+		return slices.Contains(a.Rule.GetConsumers(), caller)
+	}
 	if a.Rule == nil || a.isMember(caller) {
 		return true
 	}
@@ -128,6 +132,8 @@ func (a Access) Denial(caller, region string) string {
 		return fmt.Sprintf("%s is shared only in some regions, and the caller declares none; pass it --region, or have an admin change the regions with dona share set %[1]s", a.Service)
 	case a.Admits(caller):
 		return fmt.Sprintf("%s is not shared in region %s; an admin can change the regions with dona share set %[1]s", a.Service, region)
+	case a.Rule == nil:
+		return fmt.Sprintf("%s is not shared with %s; an admin can grant access with dona share set %[1]s --consumer '*,%[2]s'", a.Service, caller)
 	case caller == "":
 		return fmt.Sprintf("%s is not shared with callers that have no name; name the caller with --caller or dona.WithCaller, and have an admin run dona share add %[1]s --consumer NAME", a.Service)
 	}

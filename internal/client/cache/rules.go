@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/internal/spec/person"
 	"github.com/dodona-project/dodona/internal/text/atomicfile"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -76,7 +77,8 @@ func revokesRoutes(old, next *donav1.ConfigSnapshot) bool {
 // revokesCallers reports whether old may admit a caller that next rejects.
 func revokesCallers(old, next *donav1.CallerList) bool {
 	removed := func(consumer string) bool { return !slices.Contains(next.GetConsumers(), consumer) }
-	if removed("*") && slices.ContainsFunc(old.GetConsumers(), removed) {
+	excluded := func(consumer string) bool { return removed(consumer) && (removed("*") || person.Is(consumer)) }
+	if slices.ContainsFunc(old.GetConsumers(), excluded) {
 		return true
 	}
 	rest := proto.CloneOf(old)

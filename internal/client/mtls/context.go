@@ -19,7 +19,7 @@ func (a Admission) Context(ctx context.Context) context.Context {
 	return context.WithValue(ctx, callerKey{}, a.Caller)
 }
 
-// CallerFromContext returns the service that has made an admitted call, or "".
+// CallerFromContext returns the service or person that has made an admitted call, or "".
 func CallerFromContext(ctx context.Context) string {
 	caller, _ := ctx.Value(callerKey{}).(string)
 	return caller

@@ -1,6 +1,7 @@
 package mtls
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
@@ -16,6 +17,7 @@ import (
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
+	"github.com/dodona-project/dodona/internal/spec/person"
 	"github.com/dodona-project/dodona/internal/svid"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
@@ -46,11 +48,14 @@ type Gate struct {
 	Service string
 	Contact *Contact // set before the first handshake; nil = no expired certificate is accepted
 
+	Heartbeats Heartbeats // set before the first call; nil = no person is admitted
+
 	source   identity.Source
 	domain   spiffeid.TrustDomain
 	warnings warnings
 	silent   silentCallers
 	denied   deniedCallers
+	people   admittedPeople
 
 	list    atomic.Pointer[callerList] // nil before the first
 	problem atomic.Pointer[error]      // why no host has provided one
@@ -76,6 +81,7 @@ type callerList struct {
 type Peer struct {
 	id        spiffeid.ID
 	service   string // empty unless it is a workload
+	person    string // empty unless it is one
 	rehearses string // the service that it rehearses, or empty
 	probes    string // the service that it probes, or empty
 	digest    string
@@ -93,7 +99,7 @@ func PeerOf(state *tls.ConnectionState) *Peer {
 		return nil
 	}
 	digest := sha256.Sum256([]byte(id.String()))
-	peer := &Peer{id: id, service: serviceOf(id), digest: string(digest[:]), leaf: leaf}
+	peer := &Peer{id: id, service: serviceOf(id), person: person.OfPath(id.Path()), digest: string(digest[:]), leaf: leaf}
 	if service, ok := strings.CutPrefix(id.Path(), rehearsalPrefix); ok {
 		peer.rehearses = service
 	}
@@ -190,7 +196,7 @@ func (g *Gate) plaintext() donav1.CallerList_Plaintext {
 	return donav1.CallerList_PLAINTEXT_UNSPECIFIED
 }
 
-// nameOf returns the service that a peer calls as, or "" if it may call none.
+// nameOf returns the service or person that a peer calls as, or "" if it may call none.
 func (g *Gate) nameOf(peer *Peer) string {
 	switch g.Service {
 	case peer.rehearses:
@@ -198,7 +204,7 @@ func (g *Gate) nameOf(peer *Peer) string {
 	case peer.probes:
 		return probeCaller
 	}
-	return peer.service
+	return cmp.Or(peer.service, peer.person)
 }
 
 // SetProblem records why no host has provided a list.
@@ -221,17 +227,17 @@ func (g *Gate) authorize(peer *Peer) error {
 	list, caller := g.list.Load(), g.nameOf(peer)
 	switch {
 	case caller == "":
-		return fmt.Errorf("%s admits only SPIFFE IDs with the path /svc/<service>, got %s", g.Service, peer.id)
+		return fmt.Errorf("%s admits only SPIFFE IDs with the path /svc/<service>, and the people that its sharing rule names, got %s", g.Service, peer.id)
 	case list == nil:
 		return g.noListError()
 	case list.revokes(peer):
 		return revokedError(peer)
 	case caller == RehearsalCaller, caller == probeCaller:
 		return nil
-	case !list.consumers[everyone] && !list.consumers[caller]:
-		return &notSharedError{g.Service, peer.service}
+	case list.consumers[caller], list.consumers[everyone] && peer.person == "":
+		return nil
 	}
-	return nil
+	return &notSharedError{g.Service, caller}
 }
 
 func (g *Gate) noListError() error {

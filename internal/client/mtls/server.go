@@ -77,7 +77,7 @@ func (s *Server) Admit(call Call) (Admission, error) {
 	var err error
 	if call.Peer == nil {
 		err = s.admitAnonymous(call)
-	} else if err = s.Gate.authorize(call.Peer); err == nil {
+	} else if err = s.Gate.admit(call.Peer); err == nil {
 		return s.admission(call), nil
 	}
 	if err == nil || call.IsHealthCheck {
@@ -119,6 +119,9 @@ func (s *Server) isAdvertised() bool { return s.Advertised != nil && s.Advertise
 
 func (s *Server) admission(call Call) Admission {
 	admission := Admission{Caller: s.Gate.nameOf(call.Peer)}
+	if call.Peer.person != "" { // a person cannot choose a unit
+		return admission
+	}
 	if slices.Contains(s.UnitFrom, everyone) || slices.Contains(s.UnitFrom, admission.Caller) {
 		admission.Unit = protocol.DecodeUnit(call.UnitHeader)
 	}

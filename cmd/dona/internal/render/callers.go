@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/spec/person"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -58,6 +59,8 @@ func (s Style) callers(all []*donav1.CallerStatus) []string {
 		switch {
 		case c.Outdated:
 			note = "stopped, or cut off with outdated weights"
+		case person.Is(c.Service):
+			note = "a person, whose calls count toward no rollout"
 		case c.Ignored:
 			note = "not a reporter, so its reports are ignored"
 		}

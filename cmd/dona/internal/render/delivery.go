@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/spec/person"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -113,6 +114,15 @@ func (s Style) Ingresses(rules []*donav1.Ingress) []string {
 	return t.lines(s)
 }
 
+// everyWorkload describes a rule that has *, with the people that it names too.
+func everyWorkload(shared *donav1.SharedService) string {
+	people := slices.DeleteFunc(slices.Clone(shared.GetConsumers()), func(name string) bool { return !person.Is(name) })
+	if len(people) == 0 {
+		return "every workload"
+	}
+	return "every workload and " + list(people, "")
+}
+
 // Shared says in one line who may watch a service.
 func (s Style) Shared(reply *donav1.StatusReply) []string {
 	shared := reply.GetShared()
@@ -121,7 +131,7 @@ func (s Style) Shared(reply *donav1.StatusReply) []string {
 	}
 	who := "with " + list(shared.GetConsumers(), "no service")
 	if slices.Contains(shared.GetConsumers(), "*") {
-		who = "with every workload"
+		who = "with " + everyWorkload(shared)
 	}
 	if len(shared.GetAllowedRegions()) > 0 {
 		who += ", in " + list(shared.GetAllowedRegions(), "")
@@ -129,8 +139,8 @@ func (s Style) Shared(reply *donav1.StatusReply) []string {
 	if len(shared.GetConsumers()) == 0 {
 		who += "; to admit one: dona share add " + Clean(shared.GetService()) + " --consumer SERVICE"
 	}
-	named := slices.DeleteFunc(slices.Clone(shared.GetConsumers()), func(name string) bool { return name == "*" })
-	if len(named) > 0 && len(named) < len(shared.GetConsumers()) {
+	named := slices.DeleteFunc(slices.Clone(shared.GetConsumers()), func(name string) bool { return name == "*" || person.Is(name) })
+	if len(named) > 0 && slices.Contains(shared.GetConsumers(), "*") {
 		who += "; server-only flags with " + list(named, "")
 	}
 	return []string{"shared     " + who}

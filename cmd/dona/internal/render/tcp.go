@@ -169,7 +169,7 @@ func primariesCell(connections *donav1.ConnectionStatus) string {
 
 func consumersCell(shared *donav1.SharedService) string {
 	if shared == nil || slices.Contains(shared.GetConsumers(), "*") {
-		return "every workload"
+		return everyWorkload(shared)
 	}
 	return abridged(shared.GetConsumers(), "nobody")
 }

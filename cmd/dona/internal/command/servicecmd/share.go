@@ -10,6 +10,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/person"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -34,7 +35,7 @@ nothing and exits 4; to revoke a caller's access, use dona share remove.
 
 Servers with mTLS reject the calls of other services; --region restricts only discovery. Only
 the consumers that you name receive the service's server-only flags; name them beside '*' to
-keep discovery open.`,
+keep discovery open. '*' includes no person, not even an admin.`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request.Service = args[0]
@@ -56,7 +57,7 @@ keep discovery open.`,
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringSliceVar(&request.Consumers, "consumer", nil, "service allowed to watch, or '*'; may be repeated")
+	fl.StringSliceVar(&request.Consumers, "consumer", nil, "service allowed to watch, '*' for all, or a person such as person/alice; may be repeated")
 	fl.StringSliceVar(&request.AllowedRegions, "region", nil, "region that consumers may watch from; may be repeated; replaces the current list")
 	fl.BoolVar(&request.ClearRegions, "clear-regions", false, "let consumers watch from every region")
 	forceFlag(cmd, &request.Force)
@@ -65,7 +66,7 @@ keep discovery open.`,
 
 func checkConsumers(consumers []string) error {
 	for _, consumer := range consumers {
-		if err := limits.Service(consumer); consumer != "*" && err != nil {
+		if err := person.CheckOr(consumer, limits.Service); consumer != "*" && err != nil {
 			return cliapp.Usagef("--consumer %v", err)
 		}
 	}
@@ -77,13 +78,13 @@ func shareAddCommand(a *cliapp.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "add SERVICE --consumer SERVICE",
 		Short:   "Let more services discover and call a service",
-		Example: "  dona share add db --consumer blog",
+		Example: "  dona share add db --consumer blog\n  dona share add db --consumer person/alice",
 		Long: `The rule keeps its other consumers and its regions. An HTTP service without a rule already
 admits everyone, so once it is in use, give it its first rule with dona share set.`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: changeConsumers(a, request),
 	}
-	cmd.Flags().StringSliceVar(&request.Add, "consumer", nil, "service to admit, or '*'; may be repeated")
+	cmd.Flags().StringSliceVar(&request.Add, "consumer", nil, "service to admit, '*' for all, or a person such as person/alice; may be repeated")
 	return cmd
 }
 
@@ -99,7 +100,7 @@ still admit it. Removing '*' exits 4 if that would cut off a connected caller th
 		Args: cliapp.Args("SERVICE"),
 		RunE: changeConsumers(a, request),
 	}
-	cmd.Flags().StringSliceVar(&request.Remove, "consumer", nil, "service to exclude, or '*'; may be repeated")
+	cmd.Flags().StringSliceVar(&request.Remove, "consumer", nil, "service or person to exclude, or '*'; may be repeated")
 	forceFlag(cmd, &request.Force)
 	return cmd
 }

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp/workload"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/person"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
@@ -58,7 +58,7 @@ type identityFlags struct{ service, path string }
 
 func (i *identityFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&i.service, "service", "", "service name of the identity")
-	cmd.Flags().StringVar(&i.path, "path", "", "path of a non-service identity: ENV/worker/ID, ENV/checker/ID, admin/NAME, controller/NAME or host/ID")
+	cmd.Flags().StringVar(&i.path, "path", "", "path of a non-service identity: ENV/worker/ID, ENV/checker/ID, admin/NAME, person/NAME, controller/NAME or host/ID")
 }
 
 func (i *identityFlags) check() error {
@@ -217,7 +217,7 @@ func renewExpired(ctx context.Context, a *cliapp.App, hosts, dir string, loadErr
 	if err == nil {
 		defer func() { _ = files.Close() }()
 	}
-	if err != nil || strings.HasPrefix(files.ID().Path(), "/admin/") {
+	if err != nil || person.OfPath(files.ID().Path()) != "" {
 		return cliapp.Configf("cannot load the client certificate: %v", loadErr)
 	}
 	rotating, err := identity.NewRotating(ctx, identity.Config{Hosts: hosts, Bootstrap: a.Getenv("DONA_BOOTSTRAP"), Dir: dir})
