@@ -72,6 +72,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 		"/svc/web": workload + watches + "IssueSvid", "/ns/shop/sa/web": workload + watches,
 		"/prod/worker/w1": worker + "IssueSvid", "/prod/checker/c1": checker + pins + "IssueSvid", "/host/h2": "IssueSvid ReadAuditFile ReadPluginArtifact",
 		"/controller/k1": "IssueSvid SyncEndpoints ListSyncedEndpoints SyncVariants ListMissingPods ReportDeletedPods",
+		"/person/bob":    "IssueSvid WatchConfig ReportStats",
 		extractionToken:  nobody, "": nobody,
 	} {
 		for transport, call := range s.login(credential).transports() {
@@ -84,6 +85,8 @@ func TestAuthorizationMatrix(t *testing.T) {
 				case may == nobody:
 					want = codes.Unauthenticated
 				case in(anyone+may) || may == admin && !in(workload+worker+checker+pins):
+					want = codes.OK
+				case credential == "/admin/ann" && in("ReportStats"): // as a person
 					want = codes.OK
 				}
 				if method == donav1.Access_CreateApiToken_FullMethodName && access.IsToken(credential) {

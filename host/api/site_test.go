@@ -44,6 +44,7 @@ const (
   - {id: spiffe://example.org/ns/egress/sa/gateway, role: worker, environment: prod, name: w1}
   - {id: spiffe://example.org/svc/dashboard, role: viewer}
   - {id: spiffe://example.org/*/root, role: admin}
+  - {id: spiffe://example.org/person/ci-*, role: deployer, services: [ci]}
 `
 )
 

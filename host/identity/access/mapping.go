@@ -10,6 +10,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/spec/person"
 	"github.com/dodona-project/dodona/internal/spec/strict"
 )
 
@@ -126,7 +127,11 @@ func (m *Mapping) Lookup(peer spiffeid.ID) (*Grant, error) {
 	if hasFixedRole(peer) {
 		return nil, nil
 	}
+	isPerson := person.OfPath(peer.Path()) != ""
 	for _, r := range m.patterns {
+		if isPerson && !strings.Contains(r.id, "/person/") { // a pattern for other IDs must not give a person a role
+			continue
+		}
 		if ok, _ := path.Match(r.id, peer.String()); ok { // * is the only special character in a valid rule
 			return r.grant(peer)
 		}

@@ -64,13 +64,15 @@ func TestFullDiskLeavesNoOutdatedCallers(t *testing.T) {
 		"nothing":          {func(*donav1.CallerList) {}, true},
 		"added consumer":   {func(l *donav1.CallerList) { l.Consumers = append(l.Consumers, "blog") }, true},
 		"removed consumer": {func(l *donav1.CallerList) { l.Consumers = nil }, false},
+		"opened to all":    {func(l *donav1.CallerList) { l.Consumers = []string{"*", "person/alice"} }, true},
+		"removed person":   {func(l *donav1.CallerList) { l.Consumers = []string{"*", "pay"} }, false},
 		"revocation":       {func(l *donav1.CallerList) { l.Revoked = []*donav1.RevokedIdentity{{}} }, false},
 		"plaintext":        {func(l *donav1.CallerList) { l.Plaintext = donav1.CallerList_PLAINTEXT_FORBIDDEN }, false},
 		"later primary":    {func(l *donav1.CallerList) { l.Tcp.Primaries.Epoch++ }, false},
 		"earlier primary":  {func(l *donav1.CallerList) { l.Tcp.Primaries.Epoch-- }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			old := &donav1.CallerList{Service: "db", Consumers: []string{"pay"}, Tcp: &donav1.TcpRoles{Primaries: &donav1.PrimaryAssignment{Epoch: 7}}}
+			old := &donav1.CallerList{Service: "db", Consumers: []string{"pay", "person/alice"}, Tcp: &donav1.TcpRoles{Primaries: &donav1.PrimaryAssignment{Epoch: 7}}}
 			next := proto.CloneOf(old)
 			c.change(next)
 			expectAfterFullDisk(t, c.kept, func(d *cache.Dir) error { return d.SaveCallers(old) }, func(d *cache.Dir) error { return d.SaveCallers(next) })

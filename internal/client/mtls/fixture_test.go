@@ -55,6 +55,7 @@ type world struct {
 	host     *grpc.Server
 	address  string
 	handled  atomic.Int32 // requests that have reached any handler
+	people   sync.Map     // those in any heartbeat
 
 	mu        sync.Mutex
 	endpoints map[string]string  // addresses by service

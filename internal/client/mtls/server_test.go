@@ -27,7 +27,7 @@ func TestServerAdmitsOnlyItsConsumers(t *testing.T) {
 		w.handled.Store(0)
 		w.caller("ads", dona.WithMTLS()).expect(w.forbidden() + "pay is not shared with ads")
 		w.caller("orders").expect(w.forbidden() + "pay requires mTLS")
-		for _, path := range []string{"/admin/orders", "/svc/orders/x", "/ns/shop/svc/orders"} {
+		for _, path := range []string{"/controller/orders", "/svc/orders/x", "/ns/shop/svc/orders"} {
 			w.callerWith(w.ca.Source(path), dona.WithMTLS()).expect(w.forbidden() + "pay admits only SPIFFE IDs with the path /svc/<service>")
 		}
 		if n := w.handled.Load(); n != 0 {
