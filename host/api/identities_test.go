@@ -93,6 +93,7 @@ func (e *edge) countedFor(name, method string) (n float64) {
 // kinds is one identity of each kind, by the role that it has.
 var kinds = map[api.Role]string{
 	api.Workload: "/svc/web", api.Worker: "/prod/worker/w1", api.Checker: "/prod/checker/c1", api.Admin: "/admin/ann", api.Host: "/host/h2",
+	api.Person: "/person/bob",
 }
 
 // TestEachCallForEachRole: over real connections, each method answers a role as the
@@ -120,6 +121,7 @@ func TestEachCallForEachRole(t *testing.T) {
 				calls++
 				err := callEmpty(t, conn, method, md)
 				allowed := slices.Contains(rule.Roles, role) || slices.Contains(rule.Roles, api.Anyone)
+				allowed = allowed || role == api.Admin && slices.Contains(rule.Roles, api.Person) // admin/<name> is a person too
 				switch code := status.Code(err); {
 				case allowed && (code == codes.PermissionDenied || code == codes.Unauthenticated || code == codes.Unavailable):
 					t.Errorf("%s as %s: %v", method, role, err)

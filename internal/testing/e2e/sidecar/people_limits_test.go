@@ -53,7 +53,7 @@ func TestAPersonsFailuresDoNotRollBack(t *testing.T) {
 	s.secure("pay", "", stable)
 	s.dona("share set pay --consumer web,person/alice")
 	s.start("register", "pay", "--variant v2 --mtls --address %s --app-address %s", s.Address(), canary)
-	s.dona("rollout start pay --canary v2 --stable v1 --steps 50,100 --step-duration 10m --max-error-percent 5 --min-requests 10")
+	s.dona("rollout start pay --canary v2 --stable v1 --steps 50,100 --step 10m --max-error 5 --min-requests 10")
 	s.UntilPrinted("PROGRESSING", "dona rollout status pay")
 	post := "dona call pay --identity %s -- sh -c 'curl -sS -d order \"$PAY_URL/[1-200]\"'"
 

@@ -10,11 +10,12 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/internal/spec/person"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
 // nonWorkloadPath matches the SPIFFE ID paths of Dodona's other roles.
-var nonWorkloadPath = regexp.MustCompile(`^/(admin|host|controller|[^/]+/(worker|checker))/[^/]+$`)
+var nonWorkloadPath = regexp.MustCompile(`^/(admin|person|host|controller|[^/]+/(worker|checker))/[^/]+$`)
 
 // Options configure the SDK client of a long-running command.
 type Options struct {
@@ -22,6 +23,7 @@ type Options struct {
 	Region  string      // caller region, or empty
 	Cache   dona.Option // nil = no disk cache
 	Enroll  TokenFlags
+	People  bool // a person's identity calls as that person, and overrides Caller
 	NoCalls bool // it routes nothing, so it has no telemetry to export
 	MTLS    bool // call endpoints over mTLS; ignored without an identity, which the command must reject
 }
@@ -61,6 +63,9 @@ func Dial(ctx context.Context, a *cliapp.App, o Options, extra ...dona.Option) (
 			w.Service = service
 		} else if !nonWorkloadPath.MatchString(w.Identity.ID().Path()) {
 			w.Service = o.Caller // a foreign ID: the host checks this against identity.roles_file
+		}
+		if o.People {
+			o.Caller = cmp.Or(person.OfPath(w.Identity.ID().Path()), o.Caller)
 		}
 		options = append(options, dona.WithIdentity(w.Identity))
 		if o.MTLS {

@@ -57,6 +57,9 @@ Nothing is registered. The command keeps its standard streams, terminal, signals
 and exit code. If access is denied, a service is unknown, or there is no route
 within --timeout, dona exits 125 and does not start the command.
 
+With a person's identity, such as person/alice or admin/bob, each service's sharing
+rule must name that person, and the access is audited.
+
 Without a command, the ports stay open until SIGINT or SIGTERM.`,
 		Example: `  dona call tcp:db -- sh -c 'pg_dump -h $DB_HOST -p $DB_PORT shop' >shop.sql
   dona call pay -- sh -c 'curl -f $PAY_URL/settle'
@@ -108,7 +111,7 @@ func (o *options) parse(args []string, dash int) error {
 
 // dial creates the client without waiting for a host. The default disk cache lets a job start without one.
 func (o *options) dial(ctx context.Context, a *cliapp.App) (*workload.Workload, error) {
-	options := workload.Options{Caller: o.caller, Region: o.region, Enroll: o.enroll, Cache: dona.WithCacheDir("")}
+	options := workload.Options{Caller: o.caller, People: true, Region: o.region, Enroll: o.enroll, Cache: dona.WithCacheDir("")}
 	zone := dona.WithZone(cmp.Or(o.zone, a.Getenv("DONA_ZONE")))
 	return workload.Dial(ctx, a, options, zone, dona.WithStreamGrace(workload.StreamGrace))
 }
