@@ -56,8 +56,8 @@ func TestAPersonCallsOnlyTheServicesThatNameThem(t *testing.T) {
 	s.MustPrint(exitNotStarted, "db is not shared with admin/operator", insert(admin, "denied"))
 	s.MustPrint(exitNotStarted, "dona share set pay --consumer '*,person/alice'", callPay(alice))
 	s.MustPrint(0, "pay is not shared with person/alice", curlAs(alice, payPort))
-	s.MustPrint(systest.ExitRefused, "dona share set pay --consumer '*,person/alice'", "dona share add pay --consumer person/alice")
-	s.ExpectFailure("dona share add db --consumer person/alice --identity "+alice, "PERMISSION_DENIED")
+	s.MustPrint(1, "dona share set pay --consumer '*,person/alice'", "dona share add pay --consumer person/alice")
+	s.ExpectFailure("dona share add db --consumer person/alice --identity "+alice, "may not call this method")
 
 	s.MustPrint(0, "with every workload and person/alice, admin/operator", "dona share add db --consumer person/alice,admin/operator")
 	s.AwaitOutput(insert(alice, "alice"), "inserted")
