@@ -165,7 +165,8 @@ func checkEndpoint(b *donav1.EndpointHeartbeat) error {
 	}{
 		{"service", limits.Service(b.Service)},
 		{"endpoint_id", limits.ID(b.EndpointId)},
-		{"address", limits.Address(b.Address)},
+		{"address", checkAddress(b)},
+		{"worker", checkWorker(b)},
 		{"variant", limits.Name(b.Variant)},
 		{"region", limits.OptionalName(b.Region)},
 		{"zone", limits.OptionalName(b.Zone)},

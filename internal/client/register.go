@@ -448,6 +448,7 @@ func (r *Registration) beat(sequence *uint64) *donav1.EndpointHeartbeat {
 		ReleaseId: e.Release, AutoRollout: e.AutoRollout, Reconnected: r.leaseID != "", Rehearse: e.Rehearse, RehearseUrl: e.RehearseURL,
 		Explore: e.Explore, ExplorePages: e.ExplorePages, BakeSeconds: e.BakeSeconds, Inspect: e.Inspect, Errors: r.errorsToSend(*sequence),
 		Mtls: e.MTLS, Tcp: e.TCP, Replica: e.Replica, FormerId: e.FormerID, ExposedAddress: e.ExposedAddress, PlaintextCallers: plaintextCallers, HasTests: e.HasTests,
+		Worker:           e.Worker,
 		Certificate:      r.certificateToSend(*sequence),
 		DeniedCallers:    denied,
 		AdmittedPeople:   people,

@@ -108,6 +108,8 @@ func (d diagnosis) summarize() {
 	switch o := d.Outage; {
 	case o != nil:
 		d.Failing, d.Summary = true, fmt.Sprintf("%s: %d of the last %d requests", symptom(o), bad(o), o.Requests)
+	case d.history.Worker:
+		d.Summary = "a queue worker, which gets no requests"
 	case requests == 0:
 		d.Summary = "no request was reported in the last minute"
 	default:
@@ -175,6 +177,8 @@ func (d diagnosis) whyUnavailable(variant string, instances []*statev1.EndpointS
 			return fmt.Sprintf("has no usable instance (%s is not in the networks of region %s)", e.Endpoint.Address, e.Endpoint.Region)
 		case e.LacksMtls:
 			return fmt.Sprintf("has no usable instance (%s lacks mTLS, and plaintext is forbidden)", e.Endpoint.Address)
+		case e.Endpoint.Worker && e.Failed:
+			return fmt.Sprintf("has no running instance (%s: %s)", e.Endpoint.Id, e.Failure)
 		case e.Failure != "":
 			return fmt.Sprintf("has no healthy instance (%s: %s)", e.Endpoint.Address, e.Failure)
 		case e.Failed, e.Out:
