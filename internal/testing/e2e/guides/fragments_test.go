@@ -53,7 +53,7 @@ var fragmentKinds = []fragmentKind{
 	{`yaml (cluster|receivers):`, hostFile("--notifications-file")},
 	{`yaml identities:`, hostFile("--identity-roles-file")},
 	{`yaml accounts:`, (*sandbox).checkAccounts},
-	{`yaml containers:`, (*sandbox).checkSidecar},
+	{`yaml (initContainers|restartPolicy):`, (*sandbox).checkSidecar},
 
 	{`json \{"(send|send_hex|tiers)"`, (*sandbox).checkPluginConfig},
 	{`json \{"algorithm"`, func(s *sandbox, f fragment) { s.Must(protojson.Unmarshal([]byte(f.text), new(donav1.Plan))) }},
@@ -165,14 +165,25 @@ func (s *sandbox) checkAccounts(f fragment) {
 
 // checkSidecar runs the command of a pod's second container, with local addresses and a bootstrap token.
 func (s *sandbox) checkSidecar(f fragment) {
-	var pod struct{ Containers []struct{ Command []string } }
+	var pod struct {
+		InitContainers []struct{ Command []string } `yaml:"initContainers"`
+	}
 	s.Must(yaml.Unmarshal([]byte(f.text), &pod))
 	s.StartMTLSHost()
+	s.Sh("dona share set db --consumer pay")
 	s.Sh("umask 077; dona svid token create --service pay >token; cp $DONA_IDENTITY/bundle.pem .")
 	local := strings.NewReplacer(
-		"$(POD_IP):8443", s.Address(), "127.0.0.1:8080", systest.Serve(s, func(http.ResponseWriter, *http.Request) {}), "8001", s.Port(),
+		"$(POD_IP):8443", s.Address(), "127.0.0.1:8080", systest.Serve(s, func(http.ResponseWriter, *http.Request) {}), "8001", s.Port(), ":9901", s.Address(),
 		"dodona.dodona.svc:7600", "$DONA_HOST", "dodona.dodona.svc:7601", "$DONA_BOOTSTRAP", "/etc/dodona/", "", "/run/dodona/", "")
-	s.Background("sidecar", "%s", local.Replace(strings.Join(pod.Containers[1].Command, " "))).WaitForOutput("endpoint registered")
+	command := pod.InitContainers[0].Command
+	sidecar := s.Background("sidecar", "%s", local.Replace(strings.Join(command, " ")))
+	if command[1] == "register" {
+		sidecar.WaitForOutput("endpoint registered")
+		return
+	}
+	s.Enroll("db")
+	s.Background("db", "dona register db --variant v1 --tcp --identity id-db --address %s", systest.Serve(s, http.NotFound))
+	sidecar.WaitForOutput("ready")
 }
 
 // checkPluginConfig configures the probe or the strategy that the fragment's heading names.

@@ -11,7 +11,10 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"os"
 	"os/exec"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -32,8 +35,10 @@ const (
 	exitNotFound      = 127
 )
 
-// probeTimeout limits how long a client of --ready-listen can keep its connection.
-const probeTimeout = 10 * time.Second
+const (
+	probeTimeout    = 10 * time.Second // for a request to --ready-listen
+	deliveryTimeout = 30 * time.Second // for the last data of a command, if its server reads slowly
+)
 
 type options struct {
 	workload.CallFlags
@@ -117,7 +122,11 @@ func (o *options) dial(ctx context.Context, a *cliapp.App) (*workload.Workload, 
 }
 
 func (o *options) openPorts(ctx context.Context, w *workload.Workload) (*sidecar.Sidecar, error) {
-	ports, err := sidecar.Open(sidecar.Config{Client: w.Client, Calls: o.Calls, DeadPeerTimeout: o.DeadPeerTimeout, Log: w.Log})
+	config := sidecar.Config{Client: w.Client, Calls: o.Calls, DeadPeerTimeout: o.DeadPeerTimeout, Log: w.Log}
+	if len(o.command) > 0 {
+		config.DeliveryTimeout = deliveryTimeout
+	}
+	ports, err := sidecar.Open(config)
 	if err != nil {
 		return nil, cliapp.Failf("CALL", "cannot open the port of %v", err)
 	}
@@ -157,9 +166,19 @@ func (o *options) runWithPorts(ctx context.Context, a *cliapp.App, command *exec
 	if err != nil {
 		return notStarted(err)
 	}
-	defer ports.Close()
+	defer closeUnlessInterrupted(ports)
 	command.Env = append(command.Environ(), ports.Variables()...)
 	return runCommand(ctx, command)
+}
+
+// closeUnlessInterrupted lets a further signal end the wait for the command's last data.
+func closeUnlessInterrupted(ports *sidecar.Sidecar) {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	go func() {
+		defer stop()
+		ports.Close()
+	}()
+	<-ctx.Done()
 }
 
 // keepOpen serves each port from the start, so that a service without a route does not block the others.
