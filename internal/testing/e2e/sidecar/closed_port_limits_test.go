@@ -4,6 +4,7 @@ package sidecar
 
 import (
 	"net"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -25,6 +26,22 @@ func TestAnApplicationThatIsReachableAroundMTLS(t *testing.T) {
 			m.expectResponse("http://"+serverIP+port, "charged")
 		}
 		s.expect(s.Sh("nft list tables"), "")
+	})
+}
+
+func TestAClosedPortIsNoGapOnTheAuditorsPage(t *testing.T) {
+	inPrivateNetwork(t, func(s *system) {
+		s.addDualStackMachine()
+		s.dona("region set eu-west --boundary eu")
+		s.start("run", "pay", "--variant v1 --region eu-west --mtls -- node server.js")
+		s.UntilPrinted("1 endpoint", "dona status pay")
+		s.start("run", "db", "--variant v1 --region eu-west --tcp --mtls -- node server.js")
+		page := "rm -rf audit; dona attest fetch --all --out audit; dona attest verify audit --no-memory --boundary eu --key " +
+			s.cluster.Hosts[0].DataDir + "/attestation.pem | grep 'Reachable without mTLS'"
+		s.AwaitOutput(page, "mTLS: db")
+		if gaps := s.Sh("%s", page); strings.Contains(gaps, "mTLS: pay") || !strings.Contains(gaps, "mTLS: db") {
+			s.Errorf("only db is reachable without mTLS, but the page has:\n%s", gaps)
+		}
 	})
 }
 

@@ -4,6 +4,7 @@ package sidecar
 
 import (
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/dodona-project/dodona/internal/testing/e2e/shell"
@@ -77,7 +78,9 @@ func TestThePortOfANodeServerIsClosed(t *testing.T) {
 		s.Sh("nft flush ruleset")
 		m.expectRefused(direct...)
 		s.expect(s.Read("requests.log"), "/mtls\n/loopback\n")
-		s.expect(s.Sh("dona status pay --json | grep -ci exposed.address || true"), "0\n")
+		if status := s.Sh("dona status pay"); strings.Contains(status, "exposed") {
+			s.Errorf("the status has an exposed endpoint:\n%s", status)
+		}
 
 		pid := s.AwaitPID("app.pid")
 		pay.Kill()
