@@ -253,7 +253,7 @@ func (s *ControlPlane) SetFlag(ctx context.Context, req *donav1.SetFlagRequest) 
 
 // SetServicePolicy changes residency, strategy and probe.
 func (s *ControlPlane) SetServicePolicy(ctx context.Context, req *donav1.SetServicePolicyRequest) (*donav1.Empty, error) {
-	if err := s.authorizeProbe(ctx, req); err != nil {
+	if err := s.authorizePaths(ctx, req); err != nil {
 		return nil, err
 	}
 	ctx = service.WithAdmin(ctx, authz.FromContext(ctx).HasRole(authz.Admin))

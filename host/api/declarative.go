@@ -73,7 +73,7 @@ func (s *declarativeServer) authorizeStep(ctx context.Context, req proto.Message
 	case *donav1.SetFlagRequest:
 		method = donav1.ControlPlane_SetFlag_FullMethodName
 	case *donav1.SetServicePolicyRequest:
-		if err := s.control.authorizeProbe(ctx, req); err != nil {
+		if err := s.control.authorizePaths(ctx, req); err != nil {
 			return err
 		}
 		method = donav1.ControlPlane_SetServicePolicy_FullMethodName

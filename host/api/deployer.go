@@ -6,6 +6,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/api/authz"
 	"github.com/dodona-project/dodona/host/internal/refusal"
+	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/service/connections"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -35,10 +36,18 @@ func (s *ControlPlane) authorizeQueries(ctx context.Context, req *donav1.StartRo
 	return nil
 }
 
-// authorizeProbe keeps a deployer from opening a page of a service whose ports refuse plaintext. Its
-// servers would send the response of a probe with expect_body to callers without a certificate.
-func (s *ControlPlane) authorizeProbe(ctx context.Context, req *donav1.SetServicePolicyRequest) error {
-	if !authz.FromContext(ctx).HasRole(authz.Deployer) || req.ProbeConfig.GetFields()["expect_body"] == nil {
+// authorizePaths keeps a deployer from opening a page of a service whose ports refuse plaintext. Its
+// servers send the response of an open path, or of a probe with expect_body, to callers without a certificate.
+func (s *ControlPlane) authorizePaths(ctx context.Context, req *donav1.SetServicePolicyRequest) error {
+	var setting string
+	switch {
+	case !authz.FromContext(ctx).HasRole(authz.Deployer):
+		return nil
+	case service.SetsOpenPaths(req):
+		setting = "changing the open paths"
+	case req.ProbeConfig.GetFields()["expect_body"] != nil:
+		setting = "expect_body in the probe"
+	default:
 		return nil
 	}
 	return s.Store.View(ctx, func(tx store.ReadTx) error {
@@ -46,6 +55,6 @@ func (s *ControlPlane) authorizeProbe(ctx context.Context, req *donav1.SetServic
 		if err != nil || record.Plaintext == nil || connections.PortsAcceptPlaintext(record) {
 			return err
 		}
-		return refusal.New(refusal.Denied, "expect_body in the probe of a service whose mTLS ports refuse plaintext requires the admin role, because anyone could then read that path")
+		return refusal.New(refusal.Denied, "%s of a service whose mTLS ports refuse plaintext requires the admin role, because anyone can read such a path", setting)
 	})
 }

@@ -127,6 +127,9 @@ func (s *spec) policySettings() settings {
 	if s.plaintext != nil {
 		add("plaintext", boolean(s.plaintext), &request{Plaintext: s.plaintext}, &request{}) // never pruned
 	}
+	if p := s.openPaths; p != nil {
+		add("open_paths", openPathsCodec(p), &request{OpenPaths: *p, ClearOpenPaths: len(*p) == 0}, &request{ClearOpenPaths: true})
+	}
 	if p := s.strategy; p != nil {
 		add("strategy", pluginCodec(p), &request{Strategy: p.name, StrategyConfig: p.config}, &request{Strategy: defaultStrategy})
 	}

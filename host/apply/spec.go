@@ -29,6 +29,7 @@ type spec struct {
 	strategy, probe     *plugin
 	hold, auditPerBatch *bool
 	reporters           *[]string
+	openPaths           *[]string
 	lastResort          *bool
 	upstreamTimeoutMs   *uint32
 	segments, flags     map[string]*flag
@@ -83,6 +84,7 @@ func (s *spec) codec() codec {
 			{"residency", optional(&s.residency, residencyCodec).with(notNull), "Restricts traffic to the endpoints in some regions. Requires the admin role. Default: any region."},
 			{"cross_boundary", optional(&s.crossBoundary, boolean), "Lets callers inside a boundary use this service's endpoints outside it. Setting or removing it requires the admin role."},
 			{"plaintext", optional(&s.plaintext, boolean), "`true` lets the service's mTLS ports accept callers without mTLS. `false` also keeps all traffic from endpoints without it. Requires the admin role. If you omit the key, the stored value is kept, even with `--prune`. Default: `false` if its first endpoint has mTLS. Otherwise its mTLS ports refuse plaintext, and its other endpoints serve."},
+			{"open_paths", optional(&s.openPaths, openPathsCodec), "The exact paths that anyone may read from the ports of `--mtls`, for probes and metrics. Requires the admin role while those ports refuse plaintext. Default: none."},
 			{"strategy", optional(&s.strategy, pluginCodec), "The load-balancing plugin: its name, or a mapping with `plugin` and `config`. The name `default` resets it. Default: `least-connections`. An admin's change of it starts or ends the balancing of a TCP service."},
 			{"probe", optional(&s.probe, pluginCodec), "The plugin with which the hosts check the health of each endpoint: its name, or a mapping with `plugin` and `config`. The name `none` removes it."},
 			{"hold_new_variants", optional(&s.hold, boolean), "Gives a new variant no traffic until a rollout, a weight or a flag selects it. With `false`, all variants share the traffic while the service has no weights. `rollout.auto` requires it. Default: `true`."},
@@ -103,6 +105,8 @@ func (s *spec) codec() codec {
 func timeoutCodec(ms *uint32) codec { return duration(ms, time.Millisecond, limits.MaxUpstreamTimeout) }
 
 func reportersCodec(p *[]string) codec { return set(p, limits.ConsumersPerService, limits.Service) }
+
+func openPathsCodec(p *[]string) codec { return set(p, limits.OpenPathsPerService, limits.OpenPath) }
 
 func regions(p *[]string) codec { return set(p, limits.RegionsPerRule, limits.Name) }
 

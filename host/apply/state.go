@@ -97,6 +97,9 @@ func (s *state) spec() *spec {
 	if len(p.Reporters) > 0 {
 		out.reporters = &p.Reporters
 	}
+	if len(p.OpenPaths) > 0 {
+		out.openPaths = &p.OpenPaths
+	}
 	if p.AuditPerBatch {
 		out.auditPerBatch = &p.AuditPerBatch
 	}

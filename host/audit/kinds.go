@@ -49,7 +49,7 @@ var kinds = func() map[string][]string {
 		"preview.create":        "id variant",
 		"quarantine.lift":       "variant reason",
 		"quarantine.restore":    "variant reason",
-		"policy.set":            "changed allowed_regions rule_id strategy probe hold_new_variants audit_per_batch last_resort reporters upstream_timeout_ms cross_boundary primary_by_probe",
+		"policy.set":            "changed allowed_regions rule_id strategy probe hold_new_variants audit_per_batch last_resort reporters upstream_timeout_ms cross_boundary primary_by_probe open_paths",
 		"plaintext.set":         "allowed ports reason",
 		"primary.set":           "endpoint_id previous callers reason",
 		"region.set":            regionKeys,

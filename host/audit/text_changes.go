@@ -114,6 +114,8 @@ func (w *wording) policyChange() {
 		case "balanced":
 			strategy := w.take("strategy")
 			clause = choose(strategy == "default", "connections are no longer balanced", "connections are now balanced by "+strategy)
+		case "open_paths":
+			clause = "open paths are now " + cmp.Or(spaced(w.take(part)), "none")
 		case "reporters":
 			clause = "reporters are now " + cmp.Or(spaced(w.take(part)), "the default")
 		case "audit_per_batch", "hold_new_variants", "primary_by_probe":

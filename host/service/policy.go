@@ -108,6 +108,9 @@ func (p *Plane) putPolicy(tx store.Tx, actor string, admin bool, req *donav1.Set
 	} else if auto && req.HoldNewVariants != nil && record.HoldDisabled {
 		return &refusal.Error{Kind: refusal.Precondition, Field: "hold_new_variants", Text: "is required by automatic rollouts: turn off rollout.auto first"}
 	}
+	if err := checkHasPaths(tx, req); err != nil {
+		return err
+	}
 	newRule := slices.Contains(changed, "residency") || slices.Contains(changed, "cross_boundary")
 	if newRule {
 		if err := p.noteRule(tx, actor, req.Service, record, next.CrossBoundary); err != nil {
@@ -121,7 +124,7 @@ func (p *Plane) putPolicy(tx store.Tx, actor string, admin bool, req *donav1.Set
 	if err := p.listProbed(tx, req.Service, next.Probe != ""); err != nil {
 		return err
 	}
-	if slices.Contains(changed, "probe") || slices.Contains(changed, "probe_config") {
+	if slices.Contains(changed, "probe") || slices.Contains(changed, "probe_config") || SetsOpenPaths(req) {
 		if err := tx.Put(connections.ProbeNoticeKey(req.Service), []byte{1}); err != nil {
 			return err
 		}
@@ -157,6 +160,9 @@ func (p *Plane) putPolicy(tx store.Tx, actor string, admin bool, req *donav1.Set
 	if len(next.Reporters) > 0 {
 		detail["reporters"] = audit.Value(next.Reporters)
 	}
+	if len(next.OpenPaths) > 0 {
+		detail["open_paths"] = audit.Value(next.OpenPaths)
+	}
 	if next.UpstreamTimeoutMs > 0 {
 		detail["upstream_timeout_ms"] = fmt.Sprint(next.UpstreamTimeoutMs)
 	}
@@ -180,7 +186,7 @@ func ChangesRule(request proto.Message) bool {
 	case *donav1.SetServicePolicyRequest:
 		connections := req.Plaintext != nil || req.Primary != "" || req.PrimaryByProbe != nil
 		residency := req.Residency != nil || req.ClearResidency || req.CrossBoundary != nil
-		return connections || residency
+		return connections || residency || SetsOpenPaths(req)
 	case *donav1.SetIngressRequest, *donav1.SetSharedServiceRequest:
 		return true
 	}
@@ -240,7 +246,7 @@ func checkPolicy(req *donav1.SetServicePolicyRequest) error {
 	if proto.Equal(req, &donav1.SetServicePolicyRequest{Service: req.Service}) {
 		return refusal.Field("residency", "and all other settings are unset: specify what to change")
 	}
-	if err := cmp.Or(checkReporters(req), connections.CheckPrimary(req)); err != nil {
+	if err := cmp.Or(checkReporters(req), checkOpenPaths(req), connections.CheckPrimary(req)); err != nil {
 		return err
 	}
 	if ms, most := int64(req.GetUpstreamTimeoutMs()), limits.MaxUpstreamTimeout.Milliseconds(); ms > most {
@@ -307,6 +313,9 @@ func merge(policy *donav1.ServicePolicy, req *donav1.SetServicePolicyRequest) {
 	if req.ClearReporters || len(req.Reporters) > 0 {
 		policy.Reporters = slices.Compact(slices.Sorted(slices.Values(req.Reporters)))
 	}
+	if SetsOpenPaths(req) {
+		policy.OpenPaths = slices.Compact(slices.Sorted(slices.Values(req.OpenPaths)))
+	}
 	if req.UpstreamTimeoutMs != nil {
 		policy.UpstreamTimeoutMs = *req.UpstreamTimeoutMs
 	}
@@ -369,6 +378,9 @@ func changedParts(old, next *donav1.ServicePolicy) (parts []string) {
 	}
 	if !slices.Equal(old.Reporters, next.Reporters) {
 		parts = append(parts, "reporters")
+	}
+	if !slices.Equal(old.OpenPaths, next.OpenPaths) {
+		parts = append(parts, "open_paths")
 	}
 	if old.LastResortDisabled != next.LastResortDisabled {
 		parts = append(parts, "last_resort")

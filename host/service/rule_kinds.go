@@ -76,6 +76,12 @@ func (p *Plane) restoreResidency(tx store.Tx, actor, service string, lost []*rul
 			}
 		}
 	}
+	return p.restorePolicy(tx, actor, req)
+}
+
+// restorePolicy writes the policy's record even if the request fails.
+func (p *Plane) restorePolicy(tx store.Tx, actor string, req *donav1.SetServicePolicyRequest) error {
+	service := req.Service
 	refused := p.Within(tx).SetPolicy(context.Background(), actor, req, nil, nil)
 	if refused == nil {
 		return nil

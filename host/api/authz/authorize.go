@@ -96,7 +96,7 @@ func denySecretReferences(req proto.Message) error {
 // admin role until it is listed here.
 var deployerSettings = []protoreflect.Name{
 	"service", "strategy", "strategy_config", "probe", "probe_config", "hold_new_variants", "last_resort",
-	"reporters", "clear_reporters", "upstream_timeout_ms", "primary", "primary_for", "force",
+	"reporters", "clear_reporters", "upstream_timeout_ms", "primary", "primary_for", "force", "open_paths", "clear_open_paths",
 }
 
 func denyAdminSettings(req *donav1.SetServicePolicyRequest) error {

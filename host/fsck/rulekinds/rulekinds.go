@@ -16,6 +16,7 @@ func All(plane *service.Plane, log *audit.Log) rules.Kinds {
 	return rules.Kinds{
 		boundaries.RegionRules(log),
 		plane.ResidencyRules(),
+		service.OpenPathRules(plane),
 		plane.SharingRules(),
 		plane.Connections.Rules(),
 		plane.IngressRules(),

@@ -20,8 +20,8 @@ type PortRules struct {
 	TCP            *donav1.TcpRoles // also before it is a TCP service
 }
 
-// ProbeNoticeKey is written when a service's probe changes, because the hosts watch only the prefix
-// of [Key] for their servers. Its value means nothing.
+// ProbeNoticeKey is written when a service's probe or open paths change, because the hosts watch only
+// the prefix of [Key] for their servers. Its value means nothing.
 func ProbeNoticeKey(service string) string { return "shared/" + service + "/probe" }
 
 // PortRules also works for a service that does not exist. A corrupt policy opens nothing.
@@ -35,9 +35,17 @@ func (m *Manager) PortRules(tx store.ReadTx, service string) (PortRules, error) 
 		rules.Plaintext = donav1.CallerList_PLAINTEXT_UNSPECIFIED
 	}
 	if record.Tcp == nil {
-		rules.HealthRequests = healthRequests(policy.Policy)
+		// A server uses the first request that matches, and the probe may have an open path.
+		rules.HealthRequests = append(openRequests(policy.Policy), healthRequests(policy.Policy)...)
 	}
 	return rules, cmp.Or(err, policyErr)
+}
+
+func openRequests(policy *donav1.ServicePolicy) (requests []*donav1.HealthRequest) {
+	for _, path := range policy.GetOpenPaths() {
+		requests = append(requests, &donav1.HealthRequest{Path: path, ReadsResponse: true})
+	}
+	return requests
 }
 
 // healthRequests returns what a built-in probe sends to an endpoint's registered port.

@@ -129,7 +129,7 @@ var flagGroups = map[string][]helpGroup{
 	"dona policy set": {
 		{"Data residency", "region rule-id clear-residency cross-boundary audit-per-batch"},
 		{"Load balancing and health", "strategy strategy-config probe probe-config last-resort upstream-timeout"},
-		{"mTLS and TCP services", "plaintext primary primary-for primary-by-probe"},
+		{"mTLS and TCP services", "plaintext open-path clear-open-paths primary primary-for primary-by-probe"},
 		{"Rollouts", "hold-new-variants reporter"},
 		{"Confirmations", "force"},
 	},

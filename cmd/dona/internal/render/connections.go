@@ -2,6 +2,7 @@ package render
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -19,10 +20,13 @@ func mtlsState(e *donav1.Endpoint, connections *donav1.ConnectionStatus) string 
 	return "yes"
 }
 
-// connectionPolicy shows whether a service accepts plaintext, and the primaries of a TCP service.
+// connectionPolicy shows whether a service accepts plaintext, its open paths, and the primaries of a TCP service.
 func connectionPolicy(reply *donav1.StatusReply, line func(name, value string) string) []string {
 	out, command := tcpPolicy(reply, line), "dona policy set "+Clean(reply.GetConfig().GetService())+" --plaintext=false"
 	policy := reply.GetPolicy()
+	if paths := policy.GetOpenPaths(); len(paths) > 0 && !reply.GetConnections().GetTcp() {
+		out = append(out, line("open paths", Clean(strings.Join(paths, ", "))+" (anyone may read them from the ports of --mtls)"))
+	}
 	switch decided := policy != nil && policy.Plaintext != nil; {
 	case decided && !policy.GetPlaintext():
 		return append(out, line("plaintext", "forbidden, so mTLS is required"))

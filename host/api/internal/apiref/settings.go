@@ -42,7 +42,7 @@ func commandFlags() map[string]map[string]string {
 		"policy": {
 			"strategy": "--strategy", "probe": "--probe", "hold_new_variants": "--hold-new-variants", "last_resort": "--last-resort",
 			"upstream_timeout": "--upstream-timeout", "reporters": "--reporter", "audit_per_batch": "--audit-per-batch",
-			"cross_boundary": "--cross-boundary",
+			"cross_boundary": "--cross-boundary", "open_paths": "--open-path",
 		},
 		"policy.residency": {"allowed_regions": "--region", "rule_id": "--rule-id"},
 		"policy.strategy":  {"plugin": "--strategy", "config": "--strategy-config"},

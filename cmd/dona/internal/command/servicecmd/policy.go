@@ -33,6 +33,8 @@ type policyFlags struct {
 	primary, primaryFor      string
 	primaryByProbe, force    bool
 	upstreamTimeout          time.Duration
+	openPaths                []string
+	clearOpenPaths           bool
 }
 
 func policySetCommand(a *cliapp.App) *cobra.Command {
@@ -50,6 +52,7 @@ func policySetCommand(a *cliapp.App) *cobra.Command {
   dona policy set checkout --reporter edge,shop
   dona policy set checkout --clear-residency
   dona policy set checkout --plaintext=false
+  dona policy set checkout --open-path /livez --open-path /metrics
   dona policy set db --primary db-2
   dona policy set db --probe pg-primary --primary-by-probe
   dona policy set rates --cross-boundary`,
@@ -109,6 +112,8 @@ switch still applies, and the command names the callers and exits 5.`,
 	fl.BoolVar(&f.clear, "clear-residency", false, "allow every region")
 	fl.BoolVar(&f.crossBoundary, "cross-boundary", false, "let callers inside a boundary use this service's endpoints outside it; audited, and requires the admin role")
 	fl.BoolVar(&f.plaintext, "plaintext", false, "let the mTLS ports accept callers without mTLS, whom no sharing rule restricts; --plaintext=false also keeps all traffic from endpoints without it; audited, and requires the admin role")
+	fl.StringSliceVar(&f.openPaths, "open-path", nil, "exact path that anyone may read from the ports of --mtls, for probes and metrics; repeatable; replaces the current list; audited, and requires the admin role while those ports refuse plaintext")
+	fl.BoolVar(&f.clearOpenPaths, "clear-open-paths", false, "require an identity for the open paths again")
 	fl.StringVar(&f.primary, "primary", "", "ID of the endpoint of a TCP service that gets the connections, from the callers in its boundary; audited")
 	fl.StringVar(&f.primaryFor, "primary-for", "", "with --primary: switch only the callers in this region's boundary or, if it has none, those outside every boundary, which may then use an endpoint inside one")
 	fl.BoolVar(&f.primaryByProbe, "primary-by-probe", false, "follow the database's own failover: each boundary's primary is the one endpoint that passes the service's probe; audited, and requires the admin role")
@@ -137,6 +142,7 @@ func (f *policyFlags) request(a *cliapp.App, service string, flags *pflag.FlagSe
 		AuditPerBatch: ifSet("audit-per-batch", &f.perBatch), LastResort: ifSet("last-resort", &f.lastResort), HoldNewVariants: ifSet("hold-new-variants", &f.hold),
 		CrossBoundary: ifSet("cross-boundary", &f.crossBoundary), Plaintext: ifSet("plaintext", &f.plaintext),
 		Primary: f.primary, PrimaryFor: f.primaryFor, PrimaryByProbe: ifSet("primary-by-probe", &f.primaryByProbe),
+		OpenPaths: f.openPaths, ClearOpenPaths: f.clearOpenPaths,
 	}
 	if d := f.upstreamTimeout; d < 0 || d > limits.MaxUpstreamTimeout || d%time.Millisecond != 0 {
 		return nil, cliapp.Usagef("--upstream-timeout must be between 0 and %s, in whole milliseconds, got %s", limits.MaxUpstreamTimeout, d)
@@ -151,10 +157,17 @@ func (f *policyFlags) request(a *cliapp.App, service string, flags *pflag.FlagSe
 			return nil, cliapp.Usagef("--reporter %v", err)
 		}
 	}
+	for _, path := range f.openPaths {
+		if err := limits.OpenPath(path); err != nil {
+			return nil, cliapp.Usagef("--open-path %v", err)
+		}
+	}
 	onlyService := proto.Equal(request, &donav1.SetServicePolicyRequest{Service: service})
 	switch {
 	case f.clear && len(f.regions) > 0:
 		return nil, cliapp.Usagef("--clear-residency cannot be combined with --region")
+	case f.clearOpenPaths && len(f.openPaths) > 0:
+		return nil, cliapp.Usagef("--clear-open-paths cannot be combined with --open-path")
 	case f.primaryFor != "" && f.primary == "":
 		return nil, cliapp.Usagef("--primary-for requires --primary")
 	case onlyService && len(f.regions) == 0 && f.rule+f.strategyConfig+f.probeConfig == "":
