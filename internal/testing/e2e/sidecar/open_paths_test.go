@@ -64,11 +64,12 @@ func TestProbesAndPrometheusReadOpenPaths(t *testing.T) {
 	if n := app.others.Load(); n > 0 {
 		t.Errorf("the application got %d other requests", n)
 	}
-	s.MustPrint(0, "Open paths are now /livez, /metrics", "dona audit log pay")
+	s.UntilPrinted(`"open_paths":"/livez,/metrics"`, s.auditOf("pay"))
 
-	s.dona("policy set pay --open-path /livez")
+	s.dona("policy set pay --open-path /livez,/grpc.health.v1.Health/Check")
 	s.awaitResponse(url+"/metrics", "403")
 	s.expect(get(url+"/livez"), metricsResponse)
+	s.expect(send(direct, http.MethodPost, url+"/grpc.health.v1.Health/Check", "call"), metricsResponse)
 }
 
 func TestOnlyAnAdminOpensAPathWhilePlaintextIsRefused(t *testing.T) {
