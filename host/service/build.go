@@ -32,6 +32,7 @@ type Snapshot struct {
 	endpoints []*item[*donav1.Endpoint] // in the order of Config
 	flags     []*item[*donav1.FlagRule]
 	large     bool // the service has a journal
+	worker    bool // the service is a queue worker
 	fresh     int  // encoded bytes that no earlier snapshot holds
 	damage    []string
 	degraded  string // how last-resort routing is in use; empty if it is not
@@ -253,6 +254,9 @@ func (p *Plane) readRest(tx store.ReadTx, service string, s *Snapshot) error {
 	config.CookieKey, s.large = head.CookieKey, isLarge(int(head.Endpoints), int(head.EncodedBytes))
 	weights, history, err := p.routedWeights(tx, service)
 	if err != nil {
+		return err
+	}
+	if s.worker, err = isWorker(tx, service); err != nil {
 		return err
 	}
 	config.Weights = weights.Weights

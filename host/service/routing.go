@@ -65,7 +65,7 @@ func (s *Snapshot) Warnings(stats []*donav1.VariantStats) (warnings []string) {
 			warnings = append(warnings, fmt.Sprintf("variant %s failed most requests in the last minute", w.Variant))
 		case w.Weight > 0 && w.Standby:
 			warnings = append(warnings, failedOver(w.Variant))
-		case w.Weight > 0 && !serving[w.Variant]:
+		case w.Weight > 0 && !serving[w.Variant] && !s.worker:
 			warnings = append(warnings, fmt.Sprintf("variant %s has weight but no eligible endpoint", w.Variant))
 		}
 	}

@@ -86,11 +86,8 @@ func (p *Plane) weightsApply(tx store.ReadTx, service string, weights *statev1.W
 
 // Traffic returns the split that callers make of a snapshot.
 func (s *Snapshot) Traffic(tx store.ReadTx) (*donav1.TrafficSplit, error) {
-	if worker, err := isWorker(tx, s.Config.Service); err != nil || worker {
-		return &donav1.TrafficSplit{Worker: worker}, err
-	}
-	if len(s.Config.Weights) == 0 {
-		return &donav1.TrafficSplit{}, nil
+	if s.worker || len(s.Config.Weights) == 0 {
+		return &donav1.TrafficSplit{Worker: s.worker}, nil
 	}
 	state, err := lastresort.Load(tx, s.Config.Service)
 	if err != nil {
