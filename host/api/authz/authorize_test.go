@@ -14,7 +14,7 @@ import (
 func TestPolicyFieldsAreClosedToDeployersUnlessListed(t *testing.T) {
 	open := []protoreflect.Name{
 		"service", "strategy", "strategy_config", "probe", "probe_config", "hold_new_variants", "last_resort",
-		"reporters", "clear_reporters", "upstream_timeout_ms", "primary", "primary_for", "force",
+		"reporters", "clear_reporters", "upstream_timeout_ms", "primary", "primary_for", "force", "open_paths", "clear_open_paths",
 	}
 	fields := new(donav1.SetServicePolicyRequest).ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {

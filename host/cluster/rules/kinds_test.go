@@ -92,6 +92,7 @@ func TestEveryKindIsRestoredWithAnAuditEntry(t *testing.T) {
 	must(t, e.plane.Flags.Set(t.Context(), "admin", hidden))
 	e.quarantine("v2", true)
 	e.plaintext(false)
+	must(t, e.plane.SetPolicy(t.Context(), "admin", &donav1.SetServicePolicyRequest{Service: "pay", OpenPaths: []string{"/metrics"}}, nil, nil))
 	for _, kind := range rulekinds.All(e.plane, e.log) {
 		t.Run(kind.Key, func(t *testing.T) {
 			subject, lost := "pay", []*rules.Rule{{Value: revocation}}
