@@ -52,8 +52,12 @@ func (s *ControlPlane) authorizePaths(ctx context.Context, req *donav1.SetServic
 	}
 	return s.Store.View(ctx, func(tx store.ReadTx) error {
 		record, err := connections.Load(tx, req.Service)
-		if err != nil || record.Plaintext == nil || connections.PortsAcceptPlaintext(record) {
+		if err != nil || connections.PortsAcceptPlaintext(record) {
 			return err
+		}
+		// A service without mTLS may have any probe. Open paths would matter only once its ports refuse plaintext.
+		if record.Plaintext == nil && !service.SetsOpenPaths(req) {
+			return nil
 		}
 		return refusal.New(refusal.Denied, "%s of a service whose mTLS ports refuse plaintext requires the admin role, because anyone can read such a path", setting)
 	})

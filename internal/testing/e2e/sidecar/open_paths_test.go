@@ -74,9 +74,10 @@ func TestProbesAndPrometheusReadOpenPaths(t *testing.T) {
 
 func TestOnlyAnAdminOpensAPathWhilePlaintextIsRefused(t *testing.T) {
 	s := newSystem(t)
-	_, url := s.startMetricsApplication()
 	token := strings.TrimSpace(s.Sh("dona token create ci --role deployer --service pay 2>/dev/null"))
 	deployer := "DONA_IDENTITY= DONA_API_TOKEN=" + token + " DONA_HOST=" + s.cluster.Hosts[0].HTTP + " DONA_CA_FILE=" + s.cluster.Bundle + " dona "
+	s.MustPrint(1, "requires the admin role", deployer+"policy set pay --open-path /metrics") // before its first endpoint
+	_, url := s.startMetricsApplication()
 	s.Write("open.yaml", "service: pay\npolicy:\n  open_paths: [/metrics, /livez]\n")
 	s.Write("closed.yaml", "service: pay\n")
 	s.MustPrint(1, "requires the admin role", deployer+"policy set pay --open-path /metrics")
