@@ -159,12 +159,27 @@ func (a *auditor) judge(calls servedCalls) []violation {
 	return violations
 }
 
+// unknownToHosts is the prefix for the outages of a caller that has started without hosts.
+const unknownToHosts = "unknown to the hosts: "
+
+// knownAt returns when the process that made a request had reached a host, or 0 if it started with one.
+// Until then, no page can have its calls, and each page says so.
+func (h *history) knownAt(r request) time.Duration {
+	for _, unknown := range h.outages[unknownToHosts+r.caller] {
+		unknown.end += reconnectTime
+		if unknown.overlaps(r.span) {
+			return unknown.end
+		}
+	}
+	return 0
+}
+
 // answeredCalls returns the requests that have the response of an instance.
 func (h *history) answeredCalls() (calls []servedCall) {
 	defer h.lock()()
 	for _, r := range h.requests {
 		if service := serviceOf(r.service); h.instance(r.body).service == service {
-			calls = append(calls, servedCall{span: r.span, service: service})
+			calls = append(calls, servedCall{span: r.span, service: service, knownAt: h.knownAt(r)})
 		}
 	}
 	return calls

@@ -92,7 +92,7 @@ func newBoundary(d *deployment) *boundary {
 			}
 			counts[a]++
 			i, now := d.history.instance(a.instance), d.history.now()
-			b.calls = append(b.calls, servedCall{span{now, now}, i.service, i.region == "us"})
+			b.calls = append(b.calls, servedCall{span: span{now, now}, service: i.service, left: i.region == "us"})
 		}
 	}()
 	return b

@@ -64,7 +64,8 @@ func (p page) attempts(service string) (all, succeeded int) {
 type servedCall struct {
 	span
 	service string
-	left    bool // its caller was inside a boundary, and the server was not
+	left    bool          // its caller was inside a boundary, and the server was not
+	knownAt time.Duration // see history.knownAt
 }
 
 // recorded is the time in which its caller may have dated it.
@@ -130,7 +131,9 @@ func (calls servedCalls) judgeLeaks(p page, tally *pageTally) (problems []string
 func (calls servedCalls) judgeTotals(p page, tally *pageTally) (problems []string) {
 	least, most := 0, 0
 	for _, service := range calls.services {
-		inPeriod := countCalls(calls.answered, func(c servedCall) bool { return c.service == service && p.period.contains(c.recorded()) })
+		inPeriod := countCalls(calls.answered, func(c servedCall) bool {
+			return c.service == service && p.period.contains(c.recorded()) && c.knownAt <= p.fetched.start
+		})
 		possible := countCalls(calls.received, func(c servedCall) bool { return c.service == service && p.counted.overlaps(c.recorded()) })
 		least += inPeriod
 		most += possible
@@ -166,7 +169,7 @@ func TestPageVerdicts(t *testing.T) {
 	const s = time.Second
 	calls := servedCalls{services: []string{"pay"}}
 	for _, at := range []time.Duration{11 * s, 12 * s, 13 * s, 25 * s, 35 * s} {
-		calls.received = append(calls.received, servedCall{span{at, at}, "pay", at == 35*s})
+		calls.received = append(calls.received, servedCall{span: span{at, at}, service: "pay", left: at == 35*s})
 	}
 	calls.answered = calls.received
 	inside, withLeak := span{10 * s, 20 * s}, span{30 * s, 40 * s}

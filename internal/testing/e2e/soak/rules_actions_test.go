@@ -53,6 +53,7 @@ var ruleActions = map[string]struct {
 		r.applyChanges(s)
 		r.awaitPropagation()
 		r.stopCaller(s)
+		defer r.history.outage(unknownToHosts + s.caller)()
 		defer r.cutOff(s)()
 		r.startCaller(s.caller)
 		time.Sleep(cacheWait + exposure)
