@@ -201,11 +201,13 @@ else
 endif
 
 .PHONY: test-sites
-test-sites: ## test the proxy with Socket.IO clients, a certificate renewal, Verdaccio, GraphQL clients and small teams, in real time
-	@.ci/install gunicorn node npm pebble python3-django
+test-sites: ## test the proxy with Socket.IO clients, a certificate renewal, Verdaccio, GraphQL clients and small teams, and the sidecars with Miniflux
+	@.ci/install gunicorn ip node npm pebble postgres python3-django
+	GOBIN='$(USER_CACHE)/tools/bin' $(GO) install miniflux.app/v2@v2.3.5
 	npm install --ignore-scripts --no-fund --no-audit --no-package-lock --loglevel=error --prefix cmd/dona/internal/proxy/testdata/socketio
 	DONA_TEST_SITES=1 $(GO) test -count=1 -v ./cmd/dona/internal/proxy -run 'TestSocketIO|TestCertificateRenewal'
 	DONA_TEST_SITES=1 $(GO) test -count=1 -v -timeout 45m -parallel 1 ./internal/testing/e2e/verdict -run 'TestRegistry|TestSmallTeams|TestGraphQLClients'
+	DONA_TEST_SITES=1 $(GO) test -count=1 -v ./internal/testing/e2e/sidecar -run TestMiniflux
 
 .PHONY: test-apps
 test-apps: ## release real applications, with and without mistakes; resumes; accepts TESTS, RUN and PARALLEL; requires Linux and micromamba
