@@ -96,6 +96,7 @@ var order = [][]string{
 		"internal/process/...",
 		"internal/text/...",
 		"internal/socket",
+		"internal/nftrules",
 		"internal/pluginsources",
 	},
 	{"proto/..."},
