@@ -25,6 +25,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/sidecar"
 	"github.com/dodona-project/dodona/cmd/internal/sdnotify"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/tunnel"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
@@ -41,7 +42,7 @@ const (
 )
 
 type options struct {
-	workload.CallFlags
+	sidecar.CallOptions
 	enroll               workload.TokenFlags
 	caller, region, zone string
 	readyAddress         string
@@ -85,7 +86,7 @@ Without a command, the ports stay open until SIGINT or SIGTERM.`,
 	f.StringVar(&o.zone, "zone", "", "zone of the calls (default $DONA_ZONE)")
 	f.StringVar(&o.caller, "caller", "", "name of the calling service, unless the identity has one")
 	f.StringVar(&o.readyAddress, "ready-listen", "", "without a command: [HOST]:PORT that opens for HTTP and TCP probes once every service has a route")
-	o.AddDeadPeerTimeout(f, "a tcp: service")
+	f.DurationVar(&o.DeadPeerTimeout, "dead-peer-timeout", tunnel.DefaultDeadPeerTimeout, "reset a connection to a tcp: service when the other machine has not responded for this long")
 	o.enroll.AddRecovery(f)
 	return cmd
 }
@@ -111,14 +112,17 @@ func (o *options) parse(args []string, dash int) error {
 			return cliapp.Usagef("--%s %v", flag[0], err)
 		}
 	}
-	return o.Parse("dona call", dash >= 0)
+	if err := o.Parse("dona call", dash >= 0); err != nil {
+		return cliapp.Usagef("%v", err)
+	}
+	return nil
 }
 
 // dial creates the client without waiting for a host. The default disk cache lets a job start without one.
 func (o *options) dial(ctx context.Context, a *cliapp.App) (*workload.Workload, error) {
 	options := workload.Options{Caller: o.caller, People: true, Region: o.region, Enroll: o.enroll, Cache: dona.WithCacheDir("")}
 	zone := dona.WithZone(cmp.Or(o.zone, a.Getenv("DONA_ZONE")))
-	return workload.Dial(ctx, a, options, zone, dona.WithStreamGrace(workload.StreamGrace))
+	return workload.Dial(ctx, a, options, zone, dona.WithStreamGrace(sidecar.StreamGrace))
 }
 
 func (o *options) openPorts(ctx context.Context, w *workload.Workload) (*sidecar.Sidecar, error) {

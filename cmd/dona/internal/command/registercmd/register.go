@@ -26,6 +26,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp/workload"
 	"github.com/dodona-project/dodona/cmd/dona/internal/register"
+	"github.com/dodona-project/dodona/cmd/dona/internal/sidecar"
 	"github.com/dodona-project/dodona/internal/process/childproc"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	"github.com/dodona-project/dodona/sdk/dona"
@@ -260,7 +261,7 @@ func (o *options) dial(ctx context.Context, a *cliapp.App) (*workload.Workload, 
 		options.Cache = dona.WithCacheDir("") // the default, so that the application can restart without a host
 	}
 	zone := dona.WithZone(cmp.Or(o.Endpoint.Zone, a.Getenv("DONA_ZONE")))
-	w, err := workload.Dial(ctx, a, options, zone, dona.WithStreamGrace(workload.StreamGrace))
+	w, err := workload.Dial(ctx, a, options, zone, dona.WithStreamGrace(sidecar.StreamGrace))
 	switch {
 	case err != nil:
 		return nil, err

@@ -16,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/register"
 	"github.com/dodona-project/dodona/cmd/dona/internal/sidecar"
 	"github.com/dodona-project/dodona/internal/spec/limits"
+	"github.com/dodona-project/dodona/internal/tunnel"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
@@ -28,7 +29,7 @@ const (
 
 // sidecarFlags are the flags for mTLS and calls by name that are not settings of the endpoint.
 type sidecarFlags struct {
-	workload.CallFlags
+	sidecar.CallOptions
 	mtls, ownMTLS bool
 }
 
@@ -38,10 +39,15 @@ func (o *options) addSidecarFlags(f *pflag.FlagSet, appAddressUsage string) {
 	f.BoolVar(&o.Endpoint.TCP, "tcp", false, "the application serves TCP, as a database does; only the service's primary gets connections, unless an admin has set a strategy")
 	f.StringVar(&o.AppAddress, "app-address", "", appAddressUsage)
 	f.StringArrayVar(&o.sidecar.Texts, "call", nil, "give the application a local port for `[tcp:]NAME[=ADDR]`, in $NAME_URL and $NAME_ADDR; ADDR is a fixed [HOST:]PORT or a socket's path; repeatable")
-	o.sidecar.AddDeadPeerTimeout(f, "--call tcp: or of --tcp --mtls")
+	f.DurationVar(&o.sidecar.DeadPeerTimeout, "dead-peer-timeout", tunnel.DefaultDeadPeerTimeout, "reset a connection of --call tcp: or of --tcp --mtls when the other machine has not responded for this long")
 }
 
-func (s *sidecarFlags) parse(hasCommand bool) error { return s.Parse("--call", hasCommand) }
+func (s *sidecarFlags) parse(hasCommand bool) error {
+	if err := s.Parse("--call", hasCommand); err != nil {
+		return cliapp.Usagef("%v", err)
+	}
+	return nil
+}
 
 // completeMTLS requires an --app-address of this machine. The last hop has no mTLS, and the
 // application must be where the endpoint's region says.
