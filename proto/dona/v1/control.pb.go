@@ -1930,8 +1930,8 @@ type EndpointHeartbeat struct {
 	// The endpoint is a process without a port, such as a queue worker, and gets no calls. Fixed by the
 	// first message.
 	Worker bool `protobuf:"varint,36,opt,name=worker,proto3" json:"worker,omitempty"`
-	// With mtls: the people whom it has admitted in the last minute, or who still have a call open, each
-	// with the milliseconds since then. At most 32.
+	// The people whom it has recently admitted, each with the milliseconds since their latest call or open
+	// connection. Each is repeated for a minute on one stream. At most 32.
 	AdmittedPeople map[string]uint32 `protobuf:"bytes,37,rep,name=admitted_people,json=admittedPeople,proto3" json:"admitted_people,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -2690,7 +2690,7 @@ type WatchConfigRequest struct {
 	LastVersion   uint64                 `protobuf:"varint,3,opt,name=last_version,json=lastVersion,proto3" json:"last_version,omitempty"` // 0 = the client has no snapshot
 	LastChecksum  []byte                 `protobuf:"bytes,4,opt,name=last_checksum,json=lastChecksum,proto3" json:"last_checksum,omitempty"`
 	AcceptDelta   bool                   `protobuf:"varint,5,opt,name=accept_delta,json=acceptDelta,proto3" json:"accept_delta,omitempty"`
-	CallerService string                 `protobuf:"bytes,6,opt,name=caller_service,json=callerService,proto3" json:"caller_service,omitempty"` // checked against the peer's SPIFFE ID under mTLS
+	CallerService string                 `protobuf:"bytes,6,opt,name=caller_service,json=callerService,proto3" json:"caller_service,omitempty"` // a service or a person; checked against the peer's SPIFFE ID under mTLS
 	CallerRegion  string                 `protobuf:"bytes,7,opt,name=caller_region,json=callerRegion,proto3" json:"caller_region,omitempty"`
 	DigestFormat  uint32                 `protobuf:"varint,8,opt,name=digest_format,json=digestFormat,proto3" json:"digest_format,omitempty"` // newest format that the client supports; 0 = 1
 	// Identifies a proxy's machine and listen address. Stops and drains do not wait for a
@@ -9028,14 +9028,16 @@ func (x *SetIngressRequest) GetForce() bool {
 }
 
 type SetSharedServiceRequest struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Service        string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	Consumers      []string               `protobuf:"bytes,2,rep,name=consumers,proto3" json:"consumers,omitempty"`                                 // service names, "*" or both; only the named ones receive server-only flags
-	AllowedRegions []string               `protobuf:"bytes,3,rep,name=allowed_regions,json=allowedRegions,proto3" json:"allowed_regions,omitempty"` // empty = keep the rule's regions
-	Delete         bool                   `protobuf:"varint,4,opt,name=delete,proto3" json:"delete,omitempty"`
-	Nobody         bool                   `protobuf:"varint,5,opt,name=nobody,proto3" json:"nobody,omitempty"`                                 // consumers is empty on purpose
-	ClearRegions   bool                   `protobuf:"varint,6,opt,name=clear_regions,json=clearRegions,proto3" json:"clear_regions,omitempty"` // allow every region
-	Force          bool                   `protobuf:"varint,7,opt,name=force,proto3" json:"force,omitempty"`                                   // apply the change even if it cuts off a connected caller
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Service string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	// Service names, "*" for all services, and people as person/<name> or admin/<name>. Only the named
+	// ones receive server-only flags.
+	Consumers      []string `protobuf:"bytes,2,rep,name=consumers,proto3" json:"consumers,omitempty"`
+	AllowedRegions []string `protobuf:"bytes,3,rep,name=allowed_regions,json=allowedRegions,proto3" json:"allowed_regions,omitempty"` // empty = keep the rule's regions
+	Delete         bool     `protobuf:"varint,4,opt,name=delete,proto3" json:"delete,omitempty"`
+	Nobody         bool     `protobuf:"varint,5,opt,name=nobody,proto3" json:"nobody,omitempty"`                                 // consumers is empty on purpose
+	ClearRegions   bool     `protobuf:"varint,6,opt,name=clear_regions,json=clearRegions,proto3" json:"clear_regions,omitempty"` // allow every region
+	Force          bool     `protobuf:"varint,7,opt,name=force,proto3" json:"force,omitempty"`                                   // apply the change even if it cuts off a connected caller
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }

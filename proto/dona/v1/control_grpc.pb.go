@@ -85,7 +85,8 @@ type ControlPlaneClient interface {
 	//
 	// Audit: `endpoint.register` for a new or changed endpoint; `endpoint.gone` with the
 	// cause; `plaintext.set` for a service's first eligible endpoint with mtls; `primary.set`
-	// for the first eligible TCP endpoint that some callers can reach.
+	// for the first eligible TCP endpoint that some callers can reach; `person.access` for a person
+	// whom the endpoint has admitted.
 	RegisterEndpoint(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[EndpointHeartbeat, RegisterAck], error)
 	// Streams the snapshots of one service. The first frame is full, or "unchanged" if the
 	// client has the current version. With accept_delta, later frames may be deltas
@@ -779,7 +780,8 @@ type ControlPlaneServer interface {
 	//
 	// Audit: `endpoint.register` for a new or changed endpoint; `endpoint.gone` with the
 	// cause; `plaintext.set` for a service's first eligible endpoint with mtls; `primary.set`
-	// for the first eligible TCP endpoint that some callers can reach.
+	// for the first eligible TCP endpoint that some callers can reach; `person.access` for a person
+	// whom the endpoint has admitted.
 	RegisterEndpoint(grpc.ClientStreamingServer[EndpointHeartbeat, RegisterAck]) error
 	// Streams the snapshots of one service. The first frame is full, or "unchanged" if the
 	// client has the current version. With accept_delta, later frames may be deltas

@@ -1171,7 +1171,7 @@ func (x *BackupChunk) GetWarnings() []string {
 type CreateTokenRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"` // set exactly one of service and path
-	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`       // "<environment>/worker/<id>", "<environment>/checker/<id>", "admin/<name>"
+	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`       // "<environment>/worker/<id>", "<environment>/checker/<id>", "admin/<name>", "person/<name>"
 	TtlSeconds    uint32                 `protobuf:"varint,3,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"`
 	Uses          uint32                 `protobuf:"varint,4,opt,name=uses,proto3" json:"uses,omitempty"` // 0 = 1
 	unknownFields protoimpl.UnknownFields

@@ -33,7 +33,7 @@ type IssueSvidRequest struct {
 	// enabled in the configuration.
 	CsrPem []byte `protobuf:"bytes,3,opt,name=csr_pem,json=csrPem,proto3" json:"csr_pem,omitempty"`
 	// Other identities the token may grant: "<environment>/worker/<id>",
-	// "<environment>/checker/<id>", "admin/<name>". Exclusive with service.
+	// "<environment>/checker/<id>", "admin/<name>", "person/<name>". Exclusive with service.
 	Path          string `protobuf:"bytes,4,opt,name=path,proto3" json:"path,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

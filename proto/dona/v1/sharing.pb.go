@@ -74,7 +74,7 @@ func (CallerList_Plaintext) EnumDescriptor() ([]byte, []int) {
 type ChangeConsumersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	Add           []string               `protobuf:"bytes,2,rep,name=add,proto3" json:"add,omitempty"` // service names, or "*"
+	Add           []string               `protobuf:"bytes,2,rep,name=add,proto3" json:"add,omitempty"` // as in SetSharedServiceRequest.consumers
 	Remove        []string               `protobuf:"bytes,3,rep,name=remove,proto3" json:"remove,omitempty"`
 	Force         bool                   `protobuf:"varint,4,opt,name=force,proto3" json:"force,omitempty"` // remove "*" even if that cuts off a connected caller
 	unknownFields protoimpl.UnknownFields
@@ -228,7 +228,7 @@ func (x *WatchCallersRequest) GetTcp() bool {
 }
 
 // A server admits the identity spiffe://<its trust domain>/svc/<name> if consumers has that name
-// or "*", and its certificate is not revoked.
+// or "*", and its certificate is not revoked. It admits a person only if consumers has their ID's path.
 type CallerList struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Service string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
