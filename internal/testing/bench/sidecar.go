@@ -59,6 +59,13 @@ func sidecarJob() (rows []row, err error) {
 		}
 		quiet = append(quiet, silent...)
 	}
+	if selected.MatchString(jobLoad) {
+		job, err := s.jobRows()
+		if err != nil {
+			return nil, err
+		}
+		quiet = append(quiet, job...)
+	}
 	for _, load := range sidecarLoads {
 		if !selected.MatchString(load.name) {
 			continue
