@@ -18,8 +18,7 @@ func TestOneCrashRollsAWorkerBack(t *testing.T) {
 	m.feedUntilExit(crashing)
 	crashing.ExpectExit(systest.ExitFailed)
 	m.MustPrint(systest.ExitFailed, "because its command exited", "dona rollout watch mailer --variant v2")
-	m.work("v2", "crash").ExpectExit(exitRolledBack)
-	m.expectStarts("v2", 1)
+	m.expectNoRestart("v2", exitRolledBack)
 
 	m.launch("run", "mailer", "--variant v3 --worker -- true").ExpectExit(systest.ExitFailed)
 	m.MustPrint(systest.ExitFailed, "ROLLED_BACK", "dona rollout watch mailer --variant v3")

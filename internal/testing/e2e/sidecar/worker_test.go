@@ -62,6 +62,16 @@ func (m *mailer) expectStarts(variant string, want int) {
 	}
 }
 
+// expectNoRestart runs a stopped version again, as a service manager would.
+func (m *mailer) expectNoRestart(variant string, code int) {
+	m.Helper()
+	p := m.work(variant, "")
+	p.ExpectExit(code)
+	if strings.Contains(p.Output(), "command started") {
+		m.Errorf("%s has started again", variant)
+	}
+}
+
 func (m *mailer) enqueue(n int) (jobs []string) {
 	for range n {
 		m.jobs++
@@ -119,8 +129,7 @@ func TestABrokenWorkerIsStoppedAndAGoodOneReplacesStable(t *testing.T) {
 	m.expectNoTalkOfTraffic()
 	m.expectOnly("v1")
 
-	m.work("v2", "raise").ExpectExit(exitRolledBack) // as a service manager would
-	m.expectStarts("v2", 1)
+	m.expectNoRestart("v2", exitRolledBack)
 
 	m.setRollout("step: 1s")
 	m.work("v3", "")
@@ -131,6 +140,5 @@ func TestABrokenWorkerIsStoppedAndAGoodOneReplacesStable(t *testing.T) {
 	m.expectNoTalkOfTraffic()
 	m.expectOnly("v3")
 
-	m.work("v1", "").ExpectExit(0)
-	m.expectStarts("v1", 2)
+	m.expectNoRestart("v1", 0)
 }
