@@ -276,7 +276,8 @@ func (d diagnosis) explainCallers(weightsVersion uint64) {
 				cmp.Or(c.Service, "an unnamed caller"), strings.Join(reporters, ", "), d.service)
 		}
 	}
-	if len(d.Callers) > 0 && !slices.ContainsFunc(d.Callers, func(c *donav1.CallerStatus) bool { return !c.Outdated }) {
+	allOutdated := len(d.Callers) > 0 && !slices.ContainsFunc(d.Callers, func(c *donav1.CallerStatus) bool { return !c.Outdated })
+	if allOutdated && !d.history.GetWorker() { // no caller applies a worker's weights
 		d.addCause("no caller has confirmed the current weights; check that they are running and can reach a host")
 	}
 }

@@ -293,7 +293,7 @@ func (in *Input) describeRollback() string {
 	case breached >= 0:
 		return outcome + ", because it failed " + checkNamed(in.Status.Analysis[breached].Name)
 	case r.Crashes > 0 && in.worker():
-		return outcome + ", because its command exited"
+		return outcome + ", because its command exited or its instance was lost"
 	case r.Crashes > 0:
 		return outcome + ", because it crashed or failed its health check"
 	}

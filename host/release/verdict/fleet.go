@@ -114,8 +114,11 @@ func (f *Fleet) AddCrashes(log *statev1.Crashes, p Plan, r *statev1.Rollout, now
 			continue
 		}
 		f.LastCrash = cmp.Or(text.Line(crash.GetDetail()), f.LastCrash)
+		// A queue worker reports its crashes, and works without a host.
+		workerMayReturn := p.Spec.GetWorker() && crash.GetInstanceId() != 0 && now.Sub(at) < p.Deadline()
+		undecided := now.Sub(at) < grace && (crash.GetInstanceId() != 0 || excuseShared)
 		switch {
-		case now.Sub(at) < grace && (crash.GetInstanceId() != 0 || excuseShared):
+		case undecided, workerMayReturn:
 			f.Disconnected++ // it may return, or stable may yet fail too
 		case at.Sub(incident) >= sameIncident:
 			f.Crashes++
@@ -161,7 +164,9 @@ func (in *Input) canaryGone() string {
 		beats = restartBeats
 	}
 	limit, period := time.Duration(beats)*f.Heartbeat, fmt.Sprintf("%d heartbeats", beats)
-	if f.Update != nil && (beats == restartBeats || in.Crashes == 0) { // a replacement pod may need a new node
+	awaitsPod := f.Update != nil && (beats == restartBeats || in.Crashes == 0) // it may need a new node
+	awaitsWorker := in.Plan.Spec.GetWorker() && f.Disconnected > 0
+	if awaitsPod || awaitsWorker {
 		limit = max(limit, in.Plan.Deadline())
 		period = limit.String()
 	}

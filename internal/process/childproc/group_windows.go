@@ -52,6 +52,12 @@ func (g *Group) Terminate(syscall.Signal) {
 	}
 }
 
+// TerminateFromTop is Terminate, because a console event reaches the whole group.
+func (g *Group) TerminateFromTop(signal syscall.Signal) (stop func()) {
+	g.Terminate(signal)
+	return func() {}
+}
+
 // Kill kills the command. Close kills its descendants.
 func (g *Group) Kill() { _ = g.cmd.Process.Kill() }
 

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/process/proctree"
 	"github.com/dodona-project/dodona/internal/socket"
 )
 
@@ -85,18 +86,18 @@ func (u *Users) hasWitness(uid int) bool {
 	if !found {
 		return false
 	}
-	p := readProcess(pid.(int))
-	return p.uid == uid && u.isApplication(p)
+	p := proctree.Read(pid.(int))
+	return p.UID == uid && u.isApplication(p)
 }
 
 // isApplication recognizes the workers of a server that dona has not started by the listener that
 // they inherit. Only root can see that.
-func (u *Users) isApplication(p process) bool {
-	if p.descendsFrom(os.Getpid()) {
+func (u *Users) isApplication(p proctree.Process) bool {
+	if p.DescendsFrom(os.Getpid()) {
 		return true
 	}
 	listener, found := u.listener()
-	return found && p.hasSocket(listener.Inode)
+	return found && p.HasSocket(listener.Inode)
 }
 
 // search finds a witness for each user. Connections that arrive together share one search.
@@ -110,10 +111,10 @@ func (u *Users) search() {
 	time.Sleep(time.Until(u.finished.Add(pauseFactor * u.finished.Sub(u.searched))))
 	u.searched = time.Now()
 	found := map[int]bool{0: true, u.own: true}
-	for p := range processes {
-		if !found[p.uid] && u.isApplication(p) {
-			found[p.uid] = true
-			u.witnesses.Store(p.uid, p.pid)
+	for p := range proctree.All {
+		if !found[p.UID] && u.isApplication(p) {
+			found[p.UID] = true
+			u.witnesses.Store(p.UID, p.PID)
 		}
 	}
 	u.finished = time.Now()

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -101,7 +102,8 @@ func (in *inbound) Forward(w http.ResponseWriter, r *http.Request, result *ingre
 func (in *inbound) healthCheck(r *http.Request) (is, readsResponse bool) {
 	isGRPC := r.RequestURI == grpc_health_v1.Health_Check_FullMethodName
 	isRead := r.ContentLength == 0 && (r.Method == http.MethodGet || r.Method == http.MethodHead)
-	if !isGRPC && !isRead || len(r.Header["Upgrade"]) > 0 {
+	upgrades := slices.ContainsFunc(r.Header["Upgrade"], func(protocol string) bool { return protocol != "h2c" }) // h2c is not forwarded
+	if !isGRPC && !isRead || upgrades {
 		return false, false
 	}
 	if request := in.Server.Gate.HealthRequest(r.RequestURI); request != nil {

@@ -89,6 +89,9 @@ type Config struct {
 	// Turn is closed when a queue worker's command may start. If it is nil, that starts immediately.
 	Turn <-chan struct{}
 
+	// AdmissionTimeout is how long a queue worker without a Turn waits for a host to accept it. Optional.
+	AdmissionTimeout time.Duration
+
 	// Relocate is polled for a new address of the application. Optional.
 	Relocate func(context.Context) (_ dona.OwnEndpoint, _ Health, moved bool)
 }
@@ -135,12 +138,12 @@ func Run(ctx context.Context, c Config) (err error) {
 			defer s.output.close(c.StopTimeout)
 		}
 		if start, err := s.awaitTurn(ctx); !start {
-			s.deregister(context.WithoutCancel(ctx), s.registration)
+			s.deregister(context.WithoutCancel(ctx), s.registration, s.starting)
 			return err
 		}
 		if s.child, err = childproc.Start(c.Command, c.Log); err != nil {
 			err = fmt.Errorf("start the command: %w", err)
-			s.deregister(context.WithoutCancel(ctx), s.registration)
+			s.deregister(context.WithoutCancel(ctx), s.registration, s.starting)
 			if c.CrashTimeout > 0 {
 				ReportUnstartable(ctx, c, err)
 			}
@@ -413,6 +416,9 @@ func (s *supervisor) deregister(ctx context.Context, registrations ...*dona.Regi
 
 // terminate asks the application to exit, without waiting. The returned function ends the attempt.
 func (s *supervisor) terminate() (abandon func()) {
+	if s.Endpoint.Worker {
+		return s.child.TerminateFromTop(s.StopSignal)
+	}
 	if s.Terminate == nil {
 		s.child.Terminate(s.StopSignal)
 		return func() {}

@@ -2,6 +2,7 @@ package register
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/dodona-project/dodona/internal/process/backoff"
@@ -22,7 +23,8 @@ func watchWorker(ctx context.Context, report func(healthChange)) {
 // whether the command should start.
 func (s *supervisor) awaitTurn(ctx context.Context) (start bool, err error) {
 	if s.Turn == nil {
-		return true, nil
+		err := s.awaitAdmission(ctx)
+		return err == nil, err
 	}
 	if err := s.setHealth(context.WithoutCancel(ctx), healthChange{}); err != nil {
 		return false, err
@@ -46,6 +48,25 @@ func (s *supervisor) awaitTurn(ctx context.Context) (start bool, err error) {
 			s.reportReady() // or a service manager would give up before an approval
 		}
 	}
+}
+
+// awaitAdmission returns an error if a host rejects a queue worker, so that it takes no job first.
+func (s *supervisor) awaitAdmission(ctx context.Context) error {
+	if s.AdmissionTimeout == 0 {
+		return nil
+	}
+	change := healthChange{starting: true, cause: errors.New("the command has just started")}
+	if err := s.setHealth(context.WithoutCancel(ctx), change); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.AdmissionTimeout)
+	defer cancel()
+	for s.starting.LeaseID() == "" && backoff.Sleep(ctx, statusInterval) == nil {
+		if err := s.starting.Problem(); permanent(err) {
+			return err
+		}
+	}
+	return nil
 }
 
 // stopWorker replaces the drain. A queue worker has no callers to wait for, and takes jobs until it

@@ -45,6 +45,7 @@ func TestProbesAndPrometheusReadOpenPaths(t *testing.T) {
 	s.MustPrint(0, "open paths /livez, /metrics", "dona policy set pay --open-path /metrics --open-path /livez")
 	s.awaitResponse(url+"/livez", metricsResponse, "User-Agent", "kube-probe/1.34")
 	s.expect(send(direct, http.MethodHead, url+"/livez", ""), "200")
+	s.expect(get(url+"/livez", "Upgrade", "h2c", "Connection", "Upgrade"), metricsResponse) // as Java's client sends it
 
 	s.Write("prometheus.yml", fmt.Sprintf("scrape_configs: [{job_name: pay, scrape_interval: 1s, static_configs: [{targets: [%q]}]}]", strings.TrimPrefix(url, "http://")))
 	prometheus := s.Address()

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/dodona-project/dodona/internal/testing/systest"
 )
@@ -25,6 +26,22 @@ func TestOneCrashRollsAWorkerBack(t *testing.T) {
 	m.launch("run", "mailer", "--variant v4 --worker -- ./missing").ExpectExit(systest.ExitUsage)
 	m.MustPrint(systest.ExitFailed, "ROLLED_BACK", "dona rollout watch mailer --variant v4")
 	m.expectOnly("v1")
+}
+
+// Celery's default pool works like this.
+func TestAWorkerThatIsStoppedFinishesTheJobOfItsSubprocess(t *testing.T) {
+	s := newSystem(t)
+	s.Write("pool.sh", `trap 'touch $1.stopping' TERM
+sh -c 'touch $0.busy; until [ -e $0.stopping ]; do sleep 0.1; done; touch $0.done' $1 &
+until wait; do :; done`)
+	s.Write("wrapper.sh", "sh pool.sh $1; exit")
+	for _, command := range []string{"pool", "wrapper"} {
+		worker := s.start("run", command, "--variant v1 --worker -- sh %s.sh %[1]s", command)
+		s.Sh("until [ -e %s.busy ]; do sleep 0.1; done", command)
+		worker.Signal(syscall.SIGTERM)
+		worker.ExpectExit(0)
+		s.Sh("test -e %s.done", command)
+	}
 }
 
 func TestAFirstWorkerThatCannotStartIsNotPromoted(t *testing.T) {
@@ -94,6 +111,26 @@ func TestAWorkerNeedsNoHost(t *testing.T) {
 	m.expectOnly("v1")
 }
 
+func TestAWorkerThatLosesContactIsNotRolledBack(t *testing.T) {
+	m := newMailer(t)
+	stable := m.startStable()
+	m.setRollout("steps: [{percent: 50, duration: 5s, approve: true}, {percent: 100, duration: 1s}]")
+	link := m.Relay(m.cluster.Hosts[0].GRPC)
+	m.Export("DONA_HOST=" + link.Address)
+	m.work("v2", "").WaitForOutput("command started")
+	m.Export("DONA_HOST=" + m.cluster.Hosts[0].GRPC)
+
+	link.Impair(systest.Impairment{Reset: true}, systest.Impairment{Reset: true})
+	m.AwaitOutput("dona rollout status mailer", "no eligible endpoint of v2")
+	time.Sleep(25 * time.Second) // longer than a web server's canary may be absent
+	link.Impair(systest.Impairment{}, systest.Impairment{})
+	m.AwaitOutput("dona rollout status mailer", "dona rollout approve")
+	m.expectNoTalkOfTraffic()
+	m.Settle("dona rollout approve mailer")
+	stable.ExpectExit(0)
+	m.expectStarts("v2", 1)
+}
+
 func TestAWorkerIsNeitherCalledNorProbed(t *testing.T) {
 	s := newSystem(t)
 	worker := s.start("run", "mailer", "--variant v1 --worker -- sleep 1000")
@@ -130,6 +167,8 @@ func TestWorkersAndServersDoNotMix(t *testing.T) {
 
 	s.start("register", "web", "--variant v1 %s", address).Stop(systest.Patience)
 	expectRejected("run", "web", worker, "service web has had endpoints with a port")
+	s.launch("run", "web", "--variant v3 --worker -- touch took-a-job").ExpectExit(systest.ExitFailed)
+	s.Sh("test ! -e took-a-job")
 	s.dona("service delete web")
 	s.start("run", "web", "--variant v2 %s", worker)
 }

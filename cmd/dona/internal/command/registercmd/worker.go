@@ -84,6 +84,8 @@ func (o *options) takeTurn(ctx context.Context, a *cliapp.App, w *workload.Workl
 		done(verdict(v))
 	case v.GetHold():
 		o.Turn = turn
+	default:
+		o.AdmissionTimeout = turnTimeout
 	}
 	start := sync.OnceFunc(func() { close(turn) })
 	return func(v *donav1.VariantStatus) {
