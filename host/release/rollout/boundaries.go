@@ -58,7 +58,7 @@ func (s State) mtlsCheck(e Evidence) Check {
 		names += fmt.Sprintf(" and %d more", len(callers)-listed)
 	}
 	c := Check{Name: verdict.MTLSName, Provider: verdict.Provider, Bound: "no connected caller without mTLS"}
-	return c.with(Missing, "%s requires mTLS, which %s cannot use; give each an identity, stop it, or have an admin run dona policy set %s --plaintext=true",
+	return c.with(Missing, "%s requires mTLS, which %s cannot use; give each an identity, stop it or its --join listener, or have an admin run dona policy set %s --plaintext=true",
 		s.Plan.Canary, names, s.Plan.spec.GetService())
 }
 

@@ -43,7 +43,7 @@ func transitionEffect(s State, event Event, after *statev1.Rollout, traffic *don
 	case s.approved && s.last():
 		return "If its checks still pass, " + canary + " is promoted."
 	case s.approved && traffic.GetWorker():
-		return "If its checks still pass, " + canary + " takes jobs in the next step."
+		return "If its checks still pass, " + canary + " runs in the next step."
 	case s.approved:
 		return fmt.Sprintf("If its checks still pass, %s advances to %s%% of the traffic.", canary, units.Percent(s.Plan.step(s.Step+1).GetBasisPoints()))
 	}

@@ -46,7 +46,7 @@ func (in *Input) weighted() string {
 	case in.Past, in.current() == "":
 		return ""
 	case in.worker():
-		return in.takingJobs()
+		return in.runningWorkers()
 	case in.Rolling && records.Promoted(in.Rollout) && in.runs(in.stable()):
 		return in.canary() + " is replacing " + in.stable()
 	case in.live() && in.Share == units.FullShare:

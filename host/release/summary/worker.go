@@ -21,18 +21,18 @@ func (in *Input) LeftNoWorker() bool {
 
 func (in *Input) lacksStable() bool { return in.withdrawal() != nil && !in.runs(in.stable()) }
 
-// takingJobs is weighted for a queue worker.
-func (in *Input) takingJobs() string {
+// runningWorkers is weighted for a queue worker. No host sees whether it takes jobs.
+func (in *Input) runningWorkers() string {
 	canaryRuns := in.live() && in.Share > 0 && in.runs(in.canary())
 	switch {
 	case canaryRuns && in.runs(in.stable()):
-		return in.stable() + " and " + in.canary() + " both take jobs"
+		return in.stable() + " and " + in.canary() + " both run"
 	case canaryRuns:
-		return in.canary() + " takes jobs"
+		return in.canary() + " runs"
 	case !in.runs(in.current()):
 		return in.current() + " is not running"
 	}
-	return in.current() + " takes jobs"
+	return in.current() + " runs"
 }
 
 // stoppedWorker is noInstance for a queue worker. No other version takes over.

@@ -89,6 +89,9 @@ type Config struct {
 	// Turn is closed when a queue worker's command may start. If it is nil, that starts immediately.
 	Turn <-chan struct{}
 
+	// CheckCalls returns why a queue worker with a Turn cannot call one of its services. Optional.
+	CheckCalls func() error
+
 	// AdmissionTimeout is how long a queue worker without a Turn waits for a host to accept it. Optional.
 	AdmissionTimeout time.Duration
 

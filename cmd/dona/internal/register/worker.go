@@ -1,6 +1,7 @@
 package register
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -26,28 +27,51 @@ func (s *supervisor) awaitTurn(ctx context.Context) (start bool, err error) {
 		err := s.awaitAdmission(ctx)
 		return err == nil, err
 	}
-	if err := s.setHealth(context.WithoutCancel(ctx), healthChange{}); err != nil {
-		return false, err
-	}
 	s.Log.Info("the command starts when its version may take jobs")
-	tick := time.NewTicker(time.Second)
+	tick := time.NewTicker(statusInterval)
 	defer tick.Stop()
+	var turn <-chan struct{} // nil until the worker is registered
 	for {
+		if turn == nil {
+			registered, err := s.registerIfAbleToCall(context.WithoutCancel(ctx))
+			if err != nil {
+				return false, err
+			}
+			if registered {
+				turn = s.Turn
+				tick.Reset(time.Second)
+			}
+		}
 		select {
-		case <-s.Turn:
+		case <-turn:
 			return true, nil
 		case <-ctx.Done():
 			return false, nil
 		case <-s.Stop:
 			return false, nil
 		case <-tick.C:
-			s.served = s.served || s.registration.LeaseID() != ""
-			if err := s.registration.Problem(); !s.served && permanent(err) {
+			current := cmp.Or(s.registration, s.starting)
+			s.served = s.served || current.LeaseID() != ""
+			if err := current.Problem(); !s.served && permanent(err) {
 				return false, err
 			}
 			s.reportReady() // or a service manager would give up before an approval
 		}
 	}
+}
+
+// registerIfAbleToCall reports a queue worker as starting while it cannot call one of its services.
+// It would keep retrying without a crash, and so replace a version that works.
+func (s *supervisor) registerIfAbleToCall(ctx context.Context) (registered bool, _ error) {
+	if s.CheckCalls != nil {
+		if cause := s.CheckCalls(); cause != nil {
+			return false, s.setHealth(ctx, healthChange{starting: true, cause: cause})
+		}
+	}
+	err := s.setHealth(ctx, healthChange{})
+	s.deregister(ctx, s.starting)
+	s.starting = nil
+	return true, err
 }
 
 // awaitAdmission returns an error if a host rejects a queue worker, so that it takes no job first.

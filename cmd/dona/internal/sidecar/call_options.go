@@ -40,7 +40,7 @@ func (o *CallOptions) Parse(source string, hasCommand bool) error {
 		case slices.ContainsFunc(o.Calls, func(other Call) bool { return other.Service == call.Service }):
 			return fmt.Errorf("%s names %s twice", source, call.Service)
 		case call.Address == "" && !hasCommand:
-			return fmt.Errorf("without a command, %s requires a port, such as %[1]s %s=8001", source, text)
+			return fmt.Errorf("without a command, %s requires a port, such as %[1]s %s=8001; a command must follow --", source, text)
 		}
 		o.Calls = append(o.Calls, call)
 	}

@@ -39,6 +39,7 @@ until wait; do :; done`)
 		worker := s.start("run", command, "--variant v1 --worker -- sh %s.sh %[1]s", command)
 		s.Sh("until [ -e %s.busy ]; do sleep 0.1; done", command)
 		worker.Signal(syscall.SIGTERM)
+		worker.Signal(syscall.SIGINT) // as if from GNU timeout, but the kernel cannot merge the two
 		worker.ExpectExit(0)
 		s.Sh("test -e %s.done", command)
 	}
@@ -109,6 +110,21 @@ func TestAWorkerNeedsNoHost(t *testing.T) {
 	running.ExpectExit(0)
 	m.work("v1", "")
 	m.expectOnly("v1")
+}
+
+func TestAWorkerThatIsDeniedItsQueueDoesNotReplaceStable(t *testing.T) {
+	m := newMailer(t)
+	stable := m.startStable()
+	m.setRollout("step: 1s")
+	m.secure("other", "--tcp", m.queue)
+	next := m.launch("run", "mailer", "--variant v2 --worker --call tcp:other -- sleep 1000")
+	m.AwaitOutput("dona rollout status mailer", "dona share add other --consumer mailer")
+	m.expectOnly("v1")
+	if strings.Contains(next.Output(), "command started") {
+		t.Error("v2 has started")
+	}
+	m.dona("share add other --consumer mailer")
+	stable.ExpectExit(0)
 }
 
 func TestAWorkerThatLosesContactIsNotRolledBack(t *testing.T) {

@@ -300,6 +300,11 @@ func (o *options) supervise(ctx context.Context, w *workload.Workload, exitCode 
 	}
 
 	c.Client, c.Log, c.Stop = w.Client, w.Log, stop
+	if o.Endpoint.Worker {
+		supervising, cancel := context.WithCancel(context.WithoutCancel(ctx))
+		defer cancel()
+		c.Stop = withoutRepeats(supervising, stop)
+	}
 	if o.hasSidecar() {
 		closePorts, err := o.openSidecar(ctx, w, &c)
 		if err != nil {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp/workload"
+	"github.com/dodona-project/dodona/cmd/dona/internal/sidecar"
 	"github.com/dodona-project/dodona/cmd/internal/sdnotify"
 	"github.com/dodona-project/dodona/internal/spec/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -24,6 +26,8 @@ const (
 	workerStopTimeout = 2 * time.Minute
 	// turnTimeout is how long a host that accepts no connection and rejects none can delay a worker.
 	turnTimeout = 2 * time.Second
+	// signalRepeat is less than a person needs to read that a second signal kills the command.
+	signalRepeat = 500 * time.Millisecond
 )
 
 // portFlags make no sense for a command without a port.
@@ -83,7 +87,7 @@ func (o *options) takeTurn(ctx context.Context, a *cliapp.App, w *workload.Workl
 	case v.GetStop():
 		done(verdict(v))
 	case v.GetHold():
-		o.Turn = turn
+		o.Turn, o.CheckCalls = turn, checkRoutes(sidecar.Routes(w.Client, o.sidecar.Calls))
 	default:
 		o.AdmissionTimeout = turnTimeout
 	}
@@ -93,6 +97,38 @@ func (o *options) takeTurn(ctx context.Context, a *cliapp.App, w *workload.Workl
 			start()
 		}
 	}
+}
+
+func checkRoutes(routes []sidecar.Route) func() error {
+	return func() error {
+		for _, route := range routes {
+			if _, err := route.Check(); err != nil {
+				return fmt.Errorf("cannot call %s: %w", route.Service, err)
+			}
+		}
+		return nil
+	}
+}
+
+// withoutRepeats drops a stop signal that follows another one immediately, because it would kill the
+// worker's job. GNU timeout signals both its child and the process group.
+func withoutRepeats(ctx context.Context, signals <-chan os.Signal) <-chan os.Signal {
+	distinct := make(chan os.Signal, cap(signals))
+	go func() {
+		var previous time.Time
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case s := <-signals:
+				if time.Since(previous) >= signalRepeat && len(distinct) < cap(distinct) {
+					previous = time.Now()
+					distinct <- s
+				}
+			}
+		}
+	}()
+	return distinct
 }
 
 func (o *options) readVariant(ctx context.Context, a *cliapp.App, w *workload.Workload) (*donav1.VariantStatus, error) {
