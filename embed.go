@@ -19,7 +19,7 @@ import (
 //go:embed internal/routing/hash internal/routing/plan internal/spec/placeholder internal/spec/querylint
 //go:embed internal/protocol/differences.go internal/protocol/handshake internal/protocol/schema
 //go:embed internal/process/backoff internal/process/buildinfo internal/process/childproc internal/process/socketdir
-//go:embed internal/process/filelock
+//go:embed internal/process/filelock internal/process/proctree
 //go:embed internal/text/atomicfile internal/text/line internal/text/secretfile internal/text/semver
 //go:embed internal/text/textfile internal/text/units internal/text/yamldoc
 //go:embed examples/plugins/order-value/dodona/*.py
