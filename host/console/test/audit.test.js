@@ -160,7 +160,7 @@ step("fails a download that has crossings, and keeps their alarm over a restart"
   );
   await until(async () => (await fetch(`http://${TEST_PROXY}/`)).ok);
   relay.cut(true);
-  await post("ControlPlane/SetServicePolicy", { service: "web", cross_boundary: false });
+  await post("ControlPlane/SetServicePolicy", { service: "web", cross_boundary: false, force: true });
   await sleep(7000); // earlier calls count as a transition
   for (let i = 0; i < 5; i++) assert.ok((await fetch(`http://${TEST_PROXY}/`)).ok);
   relay.cut(false);
