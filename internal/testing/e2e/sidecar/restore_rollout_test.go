@@ -62,7 +62,7 @@ func TestVersionWithTestsServesAfterARestore(t *testing.T) {
 			systest.Until(s, "the first version has weight", func() bool { return len(s.status("web").GetConfig().GetWeights()) > 0 })
 			s.dona("flag set web dark --type bool --percent 100") // a durable write also stores the earlier ones
 			s.dona("store backup old.backup")
-			next := s.start("run", "web", tested)
+			next := s.start("run", "web", "%s", tested)
 			systest.Until(s, "the rollout", func() bool { return s.status("web").GetRollout() != nil })
 			s.dona("rollout promote web --all")
 			stable.Stop(systest.Patience)
@@ -71,7 +71,7 @@ func TestVersionWithTestsServesAfterARestore(t *testing.T) {
 			}
 			s.restoreAnew("rules.cache")
 			if history == "restarts" {
-				s.start("run", "web", tested)
+				s.start("run", "web", "%s", tested)
 			}
 			_, web := s.caller("shop", "web", "")
 			s.awaitResponse("http://"+web, "200")
