@@ -32,6 +32,9 @@ func (s *sidecarStage) quietRows(ours *sidecarPair) (rows []row, err error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := s.share(overTCP, "idle"); err != nil {
+		return nil, err
+	}
 	program := s.dir + "/dona"
 	idle, err := s.donaRun(program, "idle", overHTTP+"="+local[overHTTP], "tcp:"+overTCP+"="+local[overTCP])
 	if err != nil {
