@@ -32,14 +32,8 @@ func (s *Server) serveRequest(rw http.ResponseWriter, r *http.Request) {
 	if s.membership != nil && s.membership.answerOwnScrape(rw, r) {
 		return
 	}
-	var w *response
 	uploads := r.ContentLength != 0 && hop.Arrived(r.Body, r.ContentLength) == nil
-	if own, ok := rw.(*http1Response); ok && !uploads { // an upload can outlive its request
-		w = &own.record
-	} else {
-		w = new(response)
-	}
-	*w = response{ResponseWriter: rw, server: s, request: r, start: time.Now(), grpc: ingressrule.IsGRPC(r)}
+	w := s.newResponse(rw, r, uploads)
 	defer w.finish()
 	if s.membership != nil {
 		w.fromMonitor = s.membership.noteRequest(r)
@@ -92,6 +86,18 @@ func (s *Server) serveRequest(rw http.ResponseWriter, r *http.Request) {
 		panic(http.ErrAbortHandler)
 	}
 	w.complete = true
+}
+
+// newResponse keeps a temporary copy of the response out of the frame of serveRequest, which stays on
+// the stack while the request waits.
+func (s *Server) newResponse(rw http.ResponseWriter, r *http.Request, uploads bool) (w *response) {
+	if own, ok := rw.(*http1Response); ok && !uploads { // an upload can outlive its request
+		w = &own.record
+	} else {
+		w = new(response)
+	}
+	*w = response{ResponseWriter: rw, server: s, request: r, start: time.Now(), grpc: ingressrule.IsGRPC(r)}
+	return w
 }
 
 // A router forwards a request, and describes what became of it.
