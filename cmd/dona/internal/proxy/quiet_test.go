@@ -23,7 +23,7 @@ func TestQuietCallerKeepsItsConnectionToNginx(t *testing.T) {
 		ssl_certificate %[2]s/cert.pem; ssl_certificate_key %[2]s/key.pem; ssl_client_certificate %[2]s/bundle.pem;
 		ssl_verify_client on; ssl_verify_depth 2; return 200 $connection; }`, address, dir))
 	c.register("web", "v1", address, dona.WithIdentity(web))
-	c.dona("share", "set", "web", "--consumer", "edge")
+	c.dona("share", "set", "web", "--consumer", "edge", "--force") // register watches web
 	edge, _ := c.enrol("edge")
 	p := c.proxy("--identity", edge, "--service", "web", "--upstream-spiffe")
 	expectTwoConnections(t, p)
@@ -42,7 +42,7 @@ func TestQuietCallerKeepsItsConnectionToTheSDK(t *testing.T) {
 	go func() { _ = client.Serve(server, l, dona.ServerConfig{}) }()
 	_, err = client.Register(t.Context(), dona.OwnEndpoint{Service: "web", ID: "a", Variant: "v1", Address: l.Addr().String(), MTLS: true})
 	systest.Must(t, err)
-	c.dona("share", "set", "web", "--consumer", "edge")
+	c.dona("share", "set", "web", "--consumer", "edge", "--force") // register watches web
 	edge, _ := c.enrol("edge")
 	expectTwoConnections(t, c.proxy("--identity", edge, "--service", "web"))
 }

@@ -161,7 +161,7 @@ func TestWorkloadIdentity(t *testing.T) {
 	c.register("billing", "v1", address, dona.WithIdentity(billing))
 	c.dona("ingress", "set", "web", "shop.test")
 	c.dona("ingress", "set", "billing", "billing.test")
-	c.dona("share", "set", "web", "--consumer", "edge")
+	c.dona("share", "set", "web", "--consumer", "edge", "--force") // register watches web
 	edge, _ := c.enrol("edge")
 	p := c.proxy("--identity", edge, "--upstream-spiffe")
 	systest.Until(t, "a response", func() bool { return p.get("/", "Host: shop.test") == "200 spiffe://example.org/svc/edge" })
