@@ -320,8 +320,7 @@ step("offers a deployer nothing for another team's service", async () => {
   await dona("policy set billing --hold-new-variants");
   // The previous page may still be asking about its own service.
   const refusal = page.waitForResponse(
-    (response) =>
-      response.url().endsWith("/GetReleaseActions") && response.request().postDataJSON().service === "billing",
+    (response) => response.url().endsWith("/GetStatus") && response.request().postDataJSON().service === "billing",
   );
   await open("services/billing");
   assert.equal((await (await refusal).json()).code, "permission_denied");
