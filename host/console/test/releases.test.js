@@ -196,7 +196,7 @@ const states = {
       await r.run("v1");
     },
     split: fresh,
-    actions: { "Go back to v1": ["ROLLED_BACK", old], "Roll back": ["ROLLED_BACK", old] },
+    actions: { "Go back to v1": ["ROLLED_BACK", old] },
   },
   aborted: {
     stage: (r) => r.begin().then(() => r.rollout("abort")),
