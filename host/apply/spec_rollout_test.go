@@ -131,6 +131,7 @@ func TestFlagsAndFilesGiveTheSameRequest(t *testing.T) {
 
 	// These fields are options of one run, an older form of schedule, the absence of max, and keys without a flag.
 	notSettings := []string{"supersede", "retry", "steps", "no_max_value", "auto", "accept", "explore_pages", "inspect", "explore_login", "bake_seconds", "share_limit"}
+	notSettings = append(notSettings, "worker") // only the host sets it
 	check := proto.CloneOf(all.Analysis[0])
 	proto.Merge(check, all.Analysis[1])
 	for _, m := range []proto.Message{all, check, all.Schedule[0], all.Routes[0]} {
